@@ -55,10 +55,10 @@ pub(crate) fn configure(limit_bytes: u64) {
     unsafe extern "C" {
         fn mi_option_set_default(option: c_int, value: c_long);
     }
-    let short = SHORT_PURGE_DELAYS
+    let short_delay = SHORT_PURGE_DELAYS
         .iter()
-        .find(|(bytes, _)| limit_bytes < *bytes);
-    let delay_ms = short.map_or(PURGE_DELAY_MS, |(_, ms)| *ms);
+        .find(|(below_bytes, _)| limit_bytes < *below_bytes);
+    let delay_ms = short_delay.map_or(PURGE_DELAY_MS, |(_, ms)| *ms);
     // SAFETY: the function is part of the allocator that this program is linked with, and is declared as in its header.
     // It takes numbers, stores one of them in a table if the other is in range, and may be called at any time.
     unsafe { mi_option_set_default(PURGE_DELAY, delay_ms) };

@@ -30,12 +30,14 @@ pub(crate) fn api_server_options(
         // If either value is 0, the default of grpc-go stays. grpc-go never pings more often than once a second.
         keepalive_interval_ms: config
             .grpc_keepalive
-            .map_or(defaults.keepalive_interval_ms, |k| {
-                ms(k.interval).max(1_000)
+            .map_or(defaults.keepalive_interval_ms, |keepalive| {
+                ms(keepalive.interval).max(1_000)
             }),
         keepalive_timeout_ms: config
             .grpc_keepalive
-            .map_or(defaults.keepalive_timeout_ms, |k| ms(k.timeout)),
+            .map_or(defaults.keepalive_timeout_ms, |keepalive| {
+                ms(keepalive.timeout)
+            }),
         drain_ms: DRAIN_MS,
         max_connections: ConnectionLimits::of_process(threads).clients,
         connection_unsent_max_bytes: defaults

@@ -36,42 +36,45 @@ pub(crate) fn advertise(listeners: &Listeners, config: &mut Config) {
     };
     config.advertise_client_urls = replace(&config.advertise_client_urls, &client_urls(listeners));
     config.initial_advertise_peer_urls = replace(&config.initial_advertise_peer_urls, &peer_urls);
-    let own = format!("{}=", config.name);
+    // Each item of the initial cluster has the form `NAME=URL`.
+    let own_prefix = format!("{}=", config.name);
     if config.initial_cluster == UNSET_INITIAL_CLUSTER {
         let urls = config.initial_advertise_peer_urls.iter();
-        config.initial_cluster = Vec::from_iter(urls.map(|url| format!("{own}{url}"))).join(",");
+        config.initial_cluster =
+            Vec::from_iter(urls.map(|url| format!("{own_prefix}{url}"))).join(",");
     }
-    let replace_own = |member: &str| match member.strip_prefix(&own).map(Url::parse) {
-        Some(Ok(url)) => with_ports(&url, &peer_urls)
-            .iter()
-            .map(|url| format!("{own}{url}"))
-            .collect(),
-        _ => vec![member.to_owned()],
-    };
-    let members: Vec<_> = config
-        .initial_cluster
-        .split(',')
-        .flat_map(replace_own)
-        .collect();
-    config.initial_cluster = members.join(",");
+    let mut items = Vec::new();
+    for item in config.initial_cluster.split(',') {
+        if let Some(own_url) = item.strip_prefix(&own_prefix)
+            && let Ok(own_url) = Url::parse(own_url)
+        {
+            for url in with_ports(&own_url, &peer_urls) {
+                items.push(format!("{own_prefix}{url}"));
+            }
+        } else {
+            items.push(item.to_owned());
+        }
+    }
+    config.initial_cluster = items.join(",");
 }
 
-/// Returns the URLs for which an advertised one stands, if `bound` are those of the listeners. The default stands for all of
-/// them. Any other URL with port 0 gets the first port.
+/// Returns the URLs that replace the advertised `url`, given the URLs of the listeners in `bound`. The default URL
+/// becomes all of them. Any other URL with port 0 gets the port of the first TCP listener.
 fn with_ports(url: &Url, bound: &[String]) -> Vec<String> {
     if url.as_str() == ANY_PORT_URL {
         return bound.to_vec();
     }
-    let mut tcp = bound
+    let first_tcp_url = bound
         .iter()
         .filter_map(|text| Url::parse(text).ok())
-        .filter(|url| !url.is_unix());
-    match (url.as_str().rsplit_once(':'), tcp.next()) {
-        (Some((head, _)), Some(first)) if has_port_0(url) => {
-            vec![format!("{head}:{}", first.port())]
-        }
-        _ => vec![url.as_str().to_owned()],
+        .find(|url| !url.is_unix());
+    if has_port_0(url)
+        && let Some(listening) = first_tcp_url
+        && let Some((without_port, _)) = url.as_str().rsplit_once(':')
+    {
+        return vec![format!("{without_port}:{}", listening.port())];
     }
+    vec![url.as_str().to_owned()]
 }
 
 /// Returns the URL of a listener. One that listens on all addresses has that of the loopback interface.
@@ -79,10 +82,10 @@ fn url_of(listener: &Listener) -> String {
     let address = listener.address();
     let secure = if listener.accepts_tls() { "s" } else { "" };
     match address.parse::<SocketAddr>() {
-        Ok(all) if all.ip().is_unspecified() => {
-            format!("http{secure}://{}:{}", Ipv4Addr::LOCALHOST, all.port())
+        Ok(wildcard) if wildcard.ip().is_unspecified() => {
+            format!("http{secure}://{}:{}", Ipv4Addr::LOCALHOST, wildcard.port())
         }
-        Ok(one) => format!("http{secure}://{one}"),
+        Ok(socket_address) => format!("http{secure}://{socket_address}"),
         Err(_) => format!("unix{secure}://{address}"),
     }
 }

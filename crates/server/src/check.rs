@@ -19,37 +19,36 @@ pub(crate) fn run(config: &Config, logger: &Logger) -> ExitCode {
     });
     check.unchecked.push("whether the ports are free");
     let mut lines = check.lines;
-    if let (Some(file), Ok(warnings)) = (&config.limits().file, quorate_node::check_extras(config))
+    if let Some(file) = &config.limits().file
+        && let Ok(warnings) = quorate_node::check_extras(config)
     {
-        lines.extend(
-            warnings
-                .iter()
-                .map(|text| format!("Warning: {}: {text}.", file.display())),
-        );
+        for warning in warnings {
+            lines.push(format!("Warning: {}: {warning}.", file.display()));
+        }
     }
     lines.push(format!("Not checked: {}.", check.unchecked.join("; ")));
-    lines.extend(
-        check
-            .failure
-            .iter()
-            .map(|why| format!("The member would not start: {why}")),
-    );
+    if let Some(why) = &check.failure {
+        lines.push(format!("The member would not start: {why}"));
+    }
     // There is nowhere to report an error of this write.
     let _ = writeln!(std::io::stdout(), "{}", lines.join("\n"));
     ExitCode::from(u8::from(check.failure.is_some()))
 }
 
+/// Checks the settings and the credentials as a start does, and then finds the plan for the data directory.
 fn check(mut config: Config, logger: &Logger) -> Result<Check, StartError> {
     platform_check::check(&config).map_err(StartError::Setup)?;
     lifetime::check_settings(&config)?;
     quorate_node::check_data_dir_names(&config.data_dir)?;
-    // The certificates are made in a directory that is removed again.
-    let scratch = tls::wants_self_signed(&config)
-        .then(tempfile::tempdir)
-        .transpose();
-    let scratch = scratch.map_err(|error| {
-        StartError::Setup(format!("cannot create a temporary directory: {error}"))
-    })?;
+    // Self-signed certificates are created in a temporary directory, so that the data directory stays unchanged.
+    let scratch = if tls::wants_self_signed(&config) {
+        let dir = tempfile::tempdir().map_err(|error| {
+            StartError::Setup(format!("cannot create a temporary directory: {error}"))
+        })?;
+        Some(dir)
+    } else {
+        None
+    };
     if let Some(scratch) = &scratch {
         let data_dir = std::mem::replace(&mut config.data_dir, scratch.path().to_owned());
         tls::add_self_signed(&mut config).map_err(StartError::Setup)?;

@@ -50,18 +50,24 @@ impl ConnectionLimits {
     /// Computes the limits for a process that may open `files` descriptors and has `threads` connection threads.
     fn from_descriptor_limit(files: u64, threads: u64) -> Self {
         // Differs from etcd, which does not start with a limit of 150 or less.
-        let free = files.saturating_sub(RESERVED_DESCRIPTORS).max(files / 4);
-        let share = |part: u64, min: u64, max: u64| (free / part).max(min).min(max).min(free / 3);
+        let unreserved = files.saturating_sub(RESERVED_DESCRIPTORS);
+        let free = unreserved.max(files / 4);
+        let share =
+            |divisor: u64, min: u64, max: u64| (free / divisor).clamp(min, max).min(free / 3);
         let peers = share(PEERS_DIVISOR, PEERS_MIN, PEERS_MAX);
         let metrics = share(METRICS_DIVISOR, METRICS_MIN, METRICS_MAX);
-        let shared = SHARED_DESCRIPTORS.min(files.saturating_sub(RESERVED_DESCRIPTORS));
-        let others = (peers + metrics + DESCRIPTORS_PER_THREAD * threads).saturating_sub(shared);
-        let count = |count: u64| usize::try_from(count).unwrap_or(usize::MAX).max(1);
+        // Peers, metrics and threads first use their part of the reserve. Clients get what they leave, and at least a
+        // third.
+        let from_reserve = SHARED_DESCRIPTORS.min(unreserved);
+        let used_by_others =
+            (peers + metrics + DESCRIPTORS_PER_THREAD * threads).saturating_sub(from_reserve);
+        let clients = free.saturating_sub(used_by_others).max(free / 3);
+        let at_least_one = |count: u64| usize::try_from(count).unwrap_or(usize::MAX).max(1);
         let clients_max = quorate_rpc::Options::default().max_connections;
         Self {
-            clients: count(free.saturating_sub(others).max(free / 3)).min(clients_max),
-            peers: count(peers),
-            metrics: count(metrics),
+            clients: at_least_one(clients).min(clients_max),
+            peers: at_least_one(peers),
+            metrics: at_least_one(metrics),
         }
     }
 }

@@ -78,10 +78,12 @@ impl BoundServer {
     ) -> Self {
         let mut announcements = Vec::new();
         for (listener, traffic) in &listeners {
-            let plain = listener.accepts_plain().then_some(SERVING_INSECURELY);
-            let secure = listener.accepts_tls().then_some(SERVING_SECURELY);
-            let messages = plain.into_iter().chain(secure);
-            announcements.extend(messages.map(|message| (message, *traffic, listener.address())));
+            if listener.accepts_plain() {
+                announcements.push((SERVING_INSECURELY, *traffic, listener.address()));
+            }
+            if listener.accepts_tls() {
+                announcements.push((SERVING_SECURELY, *traffic, listener.address()));
+            }
         }
         let options = api_server_options(config, &parts.budgets, parts.threads);
         let mut server =
@@ -162,26 +164,23 @@ pub(crate) fn start_connection_threads(
                 .insight
                 .as_ref()
                 .map(|options| options.insight.clone());
-            let mut log = TurnLog::for_this_thread();
-            let services = || {
+            let mut turn_log = TurnLog::for_this_thread();
+            let make_services = || {
                 let v2 = parts.v2.clone();
-                let services = parts
+                let mut services = parts
                     .services(index, options)
                     .with_client_cert_auth(client_cert_auth);
-                match &v2 {
-                    Some(v2) => services.with_v2(v2),
-                    None => services,
+                if let Some(v2) = &v2 {
+                    services = services.with_v2(v2);
                 }
-            };
-            let make = || {
-                let services = instrumentation.wrap(services());
+                let services = instrumentation.wrap(services);
                 on_started();
                 services
             };
-            worker.run_timed(make, |turn| {
+            worker.run_timed(make_services, |turn| {
                 if let Some(insight) = &insight {
                     let turns = &insight.stalls.connection_turns;
-                    log.record(turns, turn.ended, turn.took, || turn.cause());
+                    turn_log.record(turns, turn.ended, turn.took, || turn.cause());
                 }
             })
         };

@@ -163,13 +163,15 @@ pub fn start_cluster(count: usize, flags: &[&str]) -> Result<Vec<Server>, Error>
     let url = |number: usize| &addresses.urls[number - 1];
     let members = Vec::from_iter((1..=count).map(|number| format!("m{number}={}", url(number))));
     let start_member = |number| {
-        let own = [
+        let member_flags = [
             format!("--name=m{number}"),
             format!("--listen-peer-urls={}", url(number)),
             format!("--initial-advertise-peer-urls={}", url(number)),
             format!("--initial-cluster={}", members.join(",")),
         ];
-        let mut server = start(&[flags, &own.each_ref().map(String::as_str)].concat())?;
+        let mut all_flags = flags.to_vec();
+        all_flags.extend(member_flags.iter().map(String::as_str));
+        let mut server = start(&all_flags)?;
         server.peer_addresses = Some(Arc::clone(&addresses));
         Ok(server)
     };
@@ -232,6 +234,8 @@ struct MemberThread {
 }
 
 impl MemberThread {
+    /// Runs the member until it ends. Reports the result of the first start through `started`, and all later changes
+    /// through `progress`.
     fn run(self) {
         let mut started = Some(self.started);
         let mut on_stage = |stage: Stage<'_>| {
@@ -258,15 +262,17 @@ impl MemberThread {
         let ended = quorate_node::inspect_data_dir(&self.config.data_dir, &self.logger)
             .map_err(StartError::from)
             .and_then(|()| lifetime::run(self.config, &mut program));
-        let cause = match (ended, started) {
-            (Err(error), Some(started)) => return drop(started.send(Err(error))),
-            (Err(error), None) => Some(Cause::Start(error)),
-            (Ok(ExitReason::Stopped), _) => None,
-            (Ok(ExitReason::Removed), _) => Some(Cause::Removed),
-            (Ok(ExitReason::Fatal(failure)), _) => Some(Cause::Failed(failure)),
+        let result = match ended {
+            Err(error) => match started {
+                // The member has never started, so `start` is still waiting and returns the error.
+                Some(started) => return drop(started.send(Err(error))),
+                None => Err(Cause::Start(error)),
+            },
+            Ok(ExitReason::Stopped) => Ok(()),
+            Ok(ExitReason::Removed) => Err(Cause::Removed),
+            Ok(ExitReason::Fatal(failure)) => Err(Cause::Failed(failure)),
         };
-        self.progress
-            .set(Phase::Ended(cause.map(Error::new).map_or(Ok(()), Err)));
+        self.progress.set(Phase::Ended(result.map_err(Error::new)));
     }
 }
 

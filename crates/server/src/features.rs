@@ -8,16 +8,18 @@ pub(crate) fn refusal(what: &str, feature: &str) -> String {
 
 /// Fails if a setting needs a feature that is off.
 pub(crate) fn check(config: &Config) -> Result<(), String> {
-    let is_left_out = |(_, is_set, (_, is_built)): &Need| *is_set && !is_built;
-    match needs(config).into_iter().find(is_left_out) {
-        Some((flag, _, (feature, _))) => Err(refusal(flag, feature)),
-        None => Ok(()),
+    for (flag, is_set, (feature, is_built)) in needs(config) {
+        if is_set && !is_built {
+            return Err(refusal(flag, feature));
+        }
     }
+    Ok(())
 }
 
 /// A flag, whether it is set, and its feature with whether that is on.
 type Need = (&'static str, bool, (&'static str, bool));
 
+/// Lists the flags that need an optional feature.
 #[rustfmt::skip]
 fn needs(config: &Config) -> [Need; 8] {
     let backup = ("backup", cfg!(feature = "backup"));

@@ -15,11 +15,13 @@ use crate::config::Config;
 /// Longest time for the response of another member.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Returns the options of the API server's statistics and console. Takes the node's receiver of activity requests.
 pub(crate) fn options(config: &Config, node: &mut Node) -> InsightOptions {
-    let advertised = config
+    let advertised_hosts = config
         .advertise_client_urls
         .iter()
         .map(|url| url.host().to_owned());
+    let allowed_hosts = config.host_whitelist.iter().filter(|host| *host != "*");
     let has_console = config
         .insight()
         .has_console
@@ -34,15 +36,7 @@ pub(crate) fn options(config: &Config, node: &mut Node) -> InsightOptions {
         keeps_statistics: config.extras().keeps_statistics,
         console: has_console.then(|| ConsoleOptions {
             name: config.name.clone(),
-            hosts: advertised
-                .chain(
-                    config
-                        .host_whitelist
-                        .iter()
-                        .filter(|host| *host != "*")
-                        .cloned(),
-                )
-                .collect(),
+            hosts: advertised_hosts.chain(allowed_hosts.cloned()).collect(),
             allows_edits: config.insight().allows_edits,
             has_cert_auth: config.insight().has_cert_auth,
         }),
@@ -69,15 +63,14 @@ impl<F: Fn() -> Result<Option<Backups>, String> + Send + Sync> InsightLink for L
                     cause.unwrap_or_else(|| "no connection yet".to_owned()),
                 ));
             }
-            transport
-                .exchange(id, topic, body, MEMBER_TIMEOUT)
-                .await
-                .map_err(
-                    |error| match error.is_unknown_topic() || !transport.is_quorate(id) {
-                        true => MemberError::Foreign,
-                        false => MemberError::Other(error.to_string()),
-                    },
-                )
+            match transport.exchange(id, topic, body, MEMBER_TIMEOUT).await {
+                Ok(response) => Ok(response),
+                // The member is etcd, or a release without this topic.
+                Err(error) if error.is_unknown_topic() || !transport.is_quorate(id) => {
+                    Err(MemberError::Foreign)
+                }
+                Err(error) => Err(MemberError::Other(error.to_string())),
+            }
         })
     }
 

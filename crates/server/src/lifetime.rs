@@ -51,29 +51,28 @@ pub(crate) fn run(config: Config, program: &mut Program<'_>) -> Result<ExitReaso
             Ok(opened) => opened,
             Err(stop) => break stop,
         };
-        let logger = program.logger;
-        let events = program.events.clone();
-        let mut member = match RunningMember::start(
+        let started = RunningMember::start(
             dir,
             prepared,
             &mut ports,
             &resources,
-            logger,
+            program.logger,
             program.host,
-            events,
-        ) {
+            program.events.clone(),
+        );
+        let mut member = match started {
+            Ok(member) => member,
             Err(StartError::Node(error)) => match starter.handle_failed_start(error, has_run) {
                 Some(stop) => break stop,
                 None => continue,
             },
-            started => started?,
+            Err(error) => return Err(error),
         };
         drop(starting);
         has_run = true;
         (program.on_stage)(Stage::Started(&ports))?;
-        let exit_reason = member.run(&mut ports, program.event_receiver, || {
-            drop((program.on_stage)(Stage::Ready))
-        })?;
+        let on_ready = || drop((program.on_stage)(Stage::Ready));
+        let exit_reason = member.run(&mut ports, program.event_receiver, on_ready)?;
         if let Some(stop) = member.report_exit(&mut starter, exit_reason) {
             if program.host == Host::Own {
                 member.abandon();
@@ -103,7 +102,8 @@ pub(crate) fn check_settings(config: &Config) -> Result<(), StartError> {
     RootUser::of(config).map(drop).map_err(StartError::Setup)
 }
 
-/// Loads the files that the settings name, and has the starter open the data directory.
+/// Loads the files that the settings name, and has the starter open the data directory. The outer error is that of a
+/// setting, and the inner one is the starter's reason to end the member.
 fn open(
     starter: &mut Starter,
     ports: &mut Ports,
@@ -124,13 +124,19 @@ fn open(
         restore: recovery::restore_with_index,
         waits_for_data_dir: program.host == Host::Own,
     };
-    // This also drops the events that the last node has left.
+    // Looking for a stop also drops the events that the last node has left.
     let has_stop = Cell::new(false);
     let is_stopping = || {
         let mut events = program.event_receiver.try_iter();
-        has_stop.set(has_stop.get() || events.any(|event| matches!(event, MainEvent::Stop)));
+        if !has_stop.get() && events.any(|event| matches!(event, MainEvent::Stop)) {
+            has_stop.set(true);
+        }
         has_stop.get()
     };
-    let opened = starter.open(ctx, &mut Starting(ports, &is_stopping));
+    let mut host = Starting {
+        ports,
+        is_stopping: &is_stopping,
+    };
+    let opened = starter.open(ctx, &mut host);
     Ok(opened.map(|dir| (dir, prepared)))
 }

@@ -119,20 +119,25 @@ impl Listeners {
         for url in urls {
             by_address.entry(address(url)).or_default().push(url);
         }
-        let open = |(address, urls): (String, Vec<&Url>)| {
-            let chosen = self.chosen_ports.get(&(kind, address.clone())).copied();
-            let listener = bind(urls[0], chosen, options, &mut self.socket_files)?;
+        let mut listeners = Vec::new();
+        for (address, urls) in by_address {
+            // A listener that is opened again gets the same port, even if the URL has port 0.
+            let chosen_port = self.chosen_ports.get(&(kind, address.clone())).copied();
+            let listener = bind(urls[0], chosen_port, options, &mut self.socket_files)?;
             if let Ok(bound) = listener.address().parse::<SocketAddr>() {
                 self.chosen_ports.insert((kind, address), bound.port());
             }
             let acceptor = || acceptor.cloned().expect("URLs with TLS have a certificate");
-            Ok(match urls.iter().filter(|url| url.is_tls()).count() {
-                0 => listener,
-                all if all == urls.len() => listener.with_tls(acceptor()),
-                _ => listener.with_optional_tls(acceptor()),
-            })
-        };
-        by_address.into_iter().map(open).collect()
+            let tls_count = urls.iter().filter(|url| url.is_tls()).count();
+            listeners.push(if tls_count == 0 {
+                listener
+            } else if tls_count == urls.len() {
+                listener.with_tls(acceptor())
+            } else {
+                listener.with_optional_tls(acceptor())
+            });
+        }
+        Ok(listeners)
     }
 }
 
@@ -149,10 +154,14 @@ pub(crate) fn clones(listeners: &[Listener]) -> Result<Vec<Listener>, StartError
 pub(crate) fn check_urls(config: &Config) -> Result<(), String> {
     let grpc_urls = &config.listen_client_urls;
     let http_urls = &config.listen_client_http_urls;
-    let lacks = |tls: &TlsConfig, url: &&Url| url.is_tls() && tls.options.is_empty();
+    let lacks_certificate = |tls: &TlsConfig, url: &&Url| url.is_tls() && tls.options.is_empty();
     let client = &config.client_tls;
     let peer = &config.peer_tls;
-    if let Some(url) = config.listen_peer_urls.iter().find(|url| lacks(peer, url)) {
+    if let Some(url) = config
+        .listen_peer_urls
+        .iter()
+        .find(|url| lacks_certificate(peer, url))
+    {
         return Err(format!(
             "cannot listen on TLS for {}: KeyFile and CertFile are not presented; set --peer-cert-file and --peer-key-file, or \
              --peer-auto-tls",
@@ -162,7 +171,7 @@ pub(crate) fn check_urls(config: &Config) -> Result<(), String> {
     if let Some(url) = grpc_urls
         .iter()
         .chain(http_urls)
-        .find(|url| lacks(client, url))
+        .find(|url| lacks_certificate(client, url))
     {
         return Err(format!(
             "TLS key/cert (--cert-file, --key-file) must be provided for client url {url} with HTTPS scheme"
@@ -171,7 +180,7 @@ pub(crate) fn check_urls(config: &Config) -> Result<(), String> {
     if config
         .listen_metrics_urls
         .iter()
-        .any(|url| lacks(client, &url))
+        .any(|url| lacks_certificate(client, &url))
     {
         let text =
             "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url";

@@ -27,10 +27,11 @@ fn main() -> ExitCode {
     #[cfg(feature = "allocator")]
     allocator::configure(config::Resources::detect(&config).memory_bytes);
     let mut outputs = config.observability.log_outputs.clone();
-    let other_socket = std::env::var_os(JOURNAL_SOCKET_VARIABLE);
-    outputs.journal = outputs
-        .journal
-        .map(|usual| other_socket.map_or(usual, Into::into));
+    if let Some(journal) = &mut outputs.journal
+        && let Some(other_socket) = std::env::var_os(JOURNAL_SOCKET_VARIABLE)
+    {
+        *journal = other_socket.into();
+    }
     let logger = match Logger::start_with(&config.log, &outputs) {
         Ok(logger) => logger,
         Err(error) => {

@@ -113,7 +113,7 @@ impl RunningMember {
                 peer_tls: credentials.peer_client.clone(),
                 peer_connections_max: ConnectionLimits::of_process(threads).peers,
                 processors: threads,
-                // Data that is not synced is that of a test.
+                // An embedded member or one without syncs usually serves a test, which needs a fast start.
                 hurries: host == Host::Other || config.unsafe_no_fsync,
                 restore: recovery::restore_with_index,
                 replies: mailboxes.clone(),
@@ -190,13 +190,14 @@ impl RunningMember {
         };
         let mut waits_for_root = false;
         loop {
-            let event =
-                match events.recv_timeout(if waits_for_root { ROOT_PAUSE } else { interval }) {
-                    Err(RecvTimeoutError::Timeout) if waits_for_root => {
-                        Ok(MainEvent::Node(NodeEvent::Ready))
-                    }
-                    event => event,
-                };
+            let timeout = if waits_for_root { ROOT_PAUSE } else { interval };
+            let event = match events.recv_timeout(timeout) {
+                // Handling `Ready` again retries the setup of the root user.
+                Err(RecvTimeoutError::Timeout) if waits_for_root => {
+                    Ok(MainEvent::Node(NodeEvent::Ready))
+                }
+                event => event,
+            };
             match event {
                 Err(RecvTimeoutError::Timeout) => {
                     if let Some(scheduling) = &mut scheduling {
@@ -204,10 +205,10 @@ impl RunningMember {
                     }
                 }
                 Ok(MainEvent::Node(NodeEvent::Ready)) => {
-                    waits_for_root = self
-                        .root
-                        .as_ref()
-                        .is_some_and(|root| !self.node.set_up_root(root));
+                    waits_for_root = match &self.root {
+                        Some(root) => !self.node.set_up_root(root),
+                        None => false,
+                    };
                     if waits_for_root {
                         tracing::warn!("cannot enable authentication yet; clients must wait");
                         continue;
@@ -234,6 +235,7 @@ impl RunningMember {
         Ok(exit_reason)
     }
 
+    /// Starts to serve clients. Also removes the note of a rejoin, which is complete now.
     fn serve(&mut self, ports: &mut Ports) -> Result<(), StartError> {
         let tracer = self.exporter.as_ref().map(Exporter::tracer);
         let listeners = ports.take_clients()?;

@@ -28,7 +28,10 @@ pub(crate) struct Ports {
 }
 
 /// The ports during a start, with a function that returns true once the member must stop.
-pub(crate) struct Starting<'a>(pub(crate) &'a mut Ports, pub(crate) &'a dyn Fn() -> bool);
+pub(crate) struct Starting<'a> {
+    pub(crate) ports: &'a mut Ports,
+    pub(crate) is_stopping: &'a dyn Fn() -> bool,
+}
 
 impl Ports {
     /// Opens all listeners with their certificates.
@@ -75,7 +78,8 @@ impl Ports {
         clones(&self.listeners.metrics)
     }
 
-    /// Responds to probes, so that none ends a member that waits or repairs itself.
+    /// Responds to health probes on the metrics listeners, so that a failed probe does not kill a member that waits or
+    /// repairs itself. The responses include `reason`; an empty one keeps the previous reason.
     fn show(&mut self, reason: &str) {
         if self.probes.is_none()
             && !self.listeners.metrics.is_empty()
@@ -88,7 +92,9 @@ impl Ports {
             }
             self.probes = Some((thread, shown));
         }
-        if let Some((_, shown)) = self.probes.as_ref().filter(|_| !reason.is_empty()) {
+        if !reason.is_empty()
+            && let Some((_, shown)) = &self.probes
+        {
             reason.clone_into(&mut shown.lock());
         }
     }
@@ -96,7 +102,7 @@ impl Ports {
 
 impl start::Host for Starting<'_> {
     fn peer_listeners(&mut self) -> Result<Vec<Listener>, String> {
-        let ports = &mut *self.0;
+        let ports = &mut *self.ports;
         let opened = ports.listeners.open_peers(&ports.config, &ports.acceptors);
         let listeners = opened.and_then(|()| clones(&ports.listeners.peers));
         listeners.map_err(|error| error.to_string())
@@ -106,16 +112,16 @@ impl start::Host for Starting<'_> {
         match plan {
             // Clients should turn to the other members.
             Plan::Repair(_) | Plan::Wait | Plan::WaitForRoom => {
-                self.0.listeners.clients.clear();
-                self.0.show(reason);
+                self.ports.listeners.clients.clear();
+                self.ports.show(reason);
             }
-            Plan::Restore | Plan::TakeOver | Plan::InstallCopy => self.0.show(reason),
-            // Their outcome is told with the wait that follows.
+            Plan::Restore | Plan::TakeOver | Plan::InstallCopy => self.ports.show(reason),
+            // The wait that follows these plans reports their outcome.
             Plan::Rejoin(_) | Plan::AddItself | Plan::ReadArchive | Plan::CopySource => {
-                self.0.show("")
+                self.ports.show("")
             }
             _ => {}
         }
-        !(self.1)()
+        !(self.is_stopping)()
     }
 }

@@ -20,16 +20,16 @@ pub fn run_proxy(args: &[String], on_log_start: impl FnOnce()) -> Option<ExitCod
     Some(ExitCode::FAILURE)
 }
 
+/// Runs a proxy, or prints its help. Returns `None` if the arguments name no proxy.
 #[cfg(feature = "proxies")]
 fn run_command(args: &[String], on_log_start: impl FnOnce()) -> Option<Result<(), String>> {
-    Some(Command::parse(args)?.and_then(|parsed| {
-        match parsed {
-            Parsed::Start(command) => start(command, on_log_start),
-            Parsed::Help(text) => io::stdout()
-                .write_all(text.as_bytes())
-                .map_err(|error| error.to_string()),
-        }
-    }))
+    Some(match Command::parse(args)? {
+        Ok(Parsed::Start(command)) => start(command, on_log_start),
+        Ok(Parsed::Help(text)) => io::stdout()
+            .write_all(text.as_bytes())
+            .map_err(|error| error.to_string()),
+        Err(error) => Err(error),
+    })
 }
 
 #[cfg(not(feature = "proxies"))]

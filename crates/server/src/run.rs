@@ -93,7 +93,9 @@ fn start(config: &Config, logger: &Logger) -> Result<ExitCode, StartError> {
             Stage::Started(ports) => {
                 // Until here a signal ends the process at once: this thread may be busy for seconds, and no client was served.
                 signals::set_started(true);
-                if !std::mem::replace(&mut has_run, true) && config.memory_mlock {
+                let is_first_run = !has_run;
+                has_run = true;
+                if is_first_run && config.memory_mlock {
                     memory_lock::lock_database(quorate_core::backend_path(&ports.config.data_dir))
                         .map_err(StartError::Thread)?;
                 }

@@ -5,8 +5,8 @@ use std::thread::{self, JoinHandle};
 
 use quorate_proto::TXN_STACK_BYTES;
 
-/// Runs `serve` on a new thread, and waits until it calls the function that it gets, to report that it serves. It must not fail
-/// after that.
+/// Runs `serve` on a new thread, and waits until it reports that it is serving, by calling its argument. It must not
+/// fail after that call.
 ///
 /// # Errors
 /// The thread cannot be created, or `serve` fails before that call. The thread has ended then.
@@ -17,7 +17,8 @@ pub(crate) fn spawn(
     let (report, reports) = channel();
     let builder = thread::Builder::new().name(name);
     let thread = builder.stack_size(TXN_STACK_BYTES).spawn(move || {
-        let ended = serve(&|| drop(report.send(Ok(()))));
+        let on_started = || drop(report.send(Ok(())));
+        let ended = serve(&on_started);
         drop(report.send(ended));
     })?;
     let panicked = |_| Err(io::Error::other("it panicked"));

@@ -18,13 +18,13 @@ pub(crate) fn options(config: &Config, transport: &Transport) -> Option<V2Option
              that flag"
         );
     }
-    let peers = transport.clone();
+    let for_versions = transport.clone();
     let followers = move || {
         let peers = transport.metrics().into_iter().filter(|peer| peer.known);
         peers.map(follower_stats).collect()
     };
     let options = V2Options::new(&config.name, prefix, unix_time_ns, followers);
-    Some(options.with_peer_versions(move |id| peers.server_version_of(id)))
+    Some(options.with_peer_versions(move |id| for_versions.server_version_of(id)))
 }
 
 fn follower_stats(peer: PeerMetrics) -> FollowerStats {

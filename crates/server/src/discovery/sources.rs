@@ -33,23 +33,26 @@ pub(super) fn register(config: &mut Config, service: DiscoveryService) -> Result
     let urls = config.initial_advertise_peer_urls.iter();
     let urls: Vec<String> = urls.map(Url::to_string).collect();
     let member_id = quorate_core::member_id(&urls, &service.token, None);
-    let own: Vec<String> = urls
+    let own_members: Vec<String> = urls
         .iter()
         .map(|url| format!("{}={url}", config.name))
         .collect();
     config.initial_cluster_token.clone_from(&service.token);
     tracing::info!("Bootstrapping cluster using v3 discovery.");
     let options = service_options(service);
-    config.initial_cluster = join_cluster(&options, member_id.0, &own.join(",")).map_err(|e| {
-        let error = format!("failed to join discovery cluster ({e})");
-        tracing::warn!(
-            "discovery-endpoints" = options.endpoints.join(","),
-            error,
-            "failed to bootstrap; discovery token was already used"
-        );
-        tracing::warn!("do not reuse discovery token; generate a new one to bootstrap a cluster");
-        error
-    })?;
+    config.initial_cluster =
+        join_cluster(&options, member_id.0, &own_members.join(",")).map_err(|e| {
+            let error = format!("failed to join discovery cluster ({e})");
+            tracing::warn!(
+                "discovery-endpoints" = options.endpoints.join(","),
+                error,
+                "failed to bootstrap; discovery token was already used"
+            );
+            tracing::warn!(
+                "do not reuse discovery token; generate a new one to bootstrap a cluster"
+            );
+            error
+        })?;
     Ok(())
 }
 

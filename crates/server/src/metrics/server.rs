@@ -33,13 +33,14 @@ impl MetricsServer {
         }
         let (mut listener_server, stop) = MetricsListener::with_listeners(listeners, parts.clock);
         listener_server.set_connections_max(ConnectionLimits::of_process(parts.threads).metrics);
-        let thread = parts.threads;
+        // The mailbox after those of the connection threads belongs to this thread.
+        let thread_index = parts.threads;
         let mut parts = parts.clone();
         // These listeners keep no statistics, and serve no console.
         parts.extras.insight = None;
         let serve = move |on_started: &dyn Fn()| {
             listener_server.run(|| {
-                let services = parts.services(thread, options);
+                let services = parts.services(thread_index, options);
                 on_started();
                 services
             })

@@ -75,7 +75,11 @@ impl Credentials {
             text.own_metric("quorate_certificate_expiry_days");
             let mut files = BTreeSet::new();
             // Each file gets one sample, although two listeners may have loaded different versions of it for a moment.
-            for validity in validities.iter().filter(|one| files.insert(one.file())) {
+            for validity in validities.iter() {
+                let is_first_of_file = files.insert(validity.file());
+                if !is_first_of_file {
+                    continue;
+                }
                 let file = validity.file().to_string_lossy();
                 text.labelled_float_sample(&[&file], validity.days_left(now));
             }

@@ -73,11 +73,9 @@ impl JwtKeyFiles {
             }
             Some(_) => {}
         }
-        if self
-            .sign_from_ms
-            .take_if(|from_ms| now_ms >= *from_ms)
-            .is_some()
-        {
+        let is_signing_due = self.sign_from_ms.is_some_and(|from_ms| now_ms >= from_ms);
+        if is_signing_due {
+            self.sign_from_ms = None;
             auth.set_jwt_keys(keys(), now_ms);
         }
         self.known = Some(current);
@@ -86,22 +84,26 @@ impl JwtKeyFiles {
 
 /// Builds the JWT options from the configuration and the contents of the key files. An empty file is an error.
 fn options(config: &JwtConfig, files: &Files) -> Result<JwtOptions, quorate_tls::Error> {
-    let bytes = |file: &Option<PathBuf>| match file.as_ref().map(|file| (file, files.bytes(file))) {
-        // An empty file would count as no key, and the member would stop to issue tokens while the file is being written.
-        Some((file, [])) => Err(quorate_tls::Error::new(format!(
-            "{} is empty",
-            file.display()
-        ))),
-        Some((file, bytes)) => {
-            warn_about_unused_keys(file, bytes);
-            Ok(bytes.to_vec())
+    let read_key = |file: &Option<PathBuf>| {
+        let Some(file) = file else {
+            return Ok(Vec::new());
+        };
+        let bytes = files.bytes(file);
+        // An empty file would count as no key, and the member would stop issuing tokens while the file is being
+        // written.
+        if bytes.is_empty() {
+            return Err(quorate_tls::Error::new(format!(
+                "{} is empty",
+                file.display()
+            )));
         }
-        None => Ok(Vec::new()),
+        warn_about_unused_keys(file, bytes);
+        Ok(bytes.to_vec())
     };
     let mut options = JwtOptions::default();
     options.sign_method.clone_from(&config.sign_method);
-    options.public_key = bytes(&config.public_key_file)?;
-    options.private_key = bytes(&config.private_key_file)?;
+    options.public_key = read_key(&config.public_key_file)?;
+    options.private_key = read_key(&config.private_key_file)?;
     options.ttl_ms = config.ttl.map_or(options.ttl_ms, ms);
     Ok(options)
 }
@@ -120,12 +122,20 @@ fn warn_about_unused_keys(file: &Path, bytes: &[u8]) {
 /// Returns the line of the first block that is commented out, or that is a second private or public key.
 fn first_unused_line(bytes: &[u8]) -> Option<usize> {
     let file = pem::read(bytes).ok()?;
-    let second = |ending: &str| {
-        let mut keys = file.blocks.iter().filter(|one| one.label.ends_with(ending));
+    let line_of_second = |kind: &str| {
+        let mut keys = file
+            .blocks
+            .iter()
+            .filter(|block| block.label.ends_with(kind));
         keys.nth(1).map(|key| key.line)
     };
-    let lines = ["PRIVATE KEY", "PUBLIC KEY"].into_iter().filter_map(second);
-    lines.chain(file.quoted_lines.first().copied()).min()
+    let commented_out = file.quoted_lines.first().copied();
+    let lines = [
+        line_of_second("PRIVATE KEY"),
+        line_of_second("PUBLIC KEY"),
+        commented_out,
+    ];
+    lines.into_iter().flatten().min()
 }
 
 #[cfg(test)]

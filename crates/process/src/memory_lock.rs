@@ -41,8 +41,13 @@ pub fn lock_process() -> Result<(), String> {
     let limit = getrlimit(Resource::Memlock).current;
     let flags = libc::MCL_CURRENT | libc::MCL_FUTURE | LOCK_ON_FAULT;
     // SAFETY: the call takes only flags, and does not change the contents of any memory.
-    let locked = check(unsafe { libc::mlockall(flags) });
-    let Err(error) = locked.and_then(|()| limit.map_or(Ok(()), check_limit_is_ignored)) else {
+    let mut result = check(unsafe { libc::mlockall(flags) });
+    if result.is_ok()
+        && let Some(limit_bytes) = limit
+    {
+        result = check_limit_is_ignored(limit_bytes);
+    }
+    let Err(error) = result else {
         return Ok(());
     };
     // SAFETY: as above.
@@ -85,7 +90,7 @@ pub fn lock_database(path: PathBuf) -> io::Result<()> {
         let mut has_failed = false;
         loop {
             let result = locked.update(&path);
-            if let (Err(error), false) = (&result, has_failed) {
+            if !has_failed && let Err(error) = &result {
                 tracing::warn!(path = %path.display(), error = %error, "failed to lock the database file in memory");
             }
             has_failed = result.is_err();
@@ -114,15 +119,16 @@ impl LockedFile {
         }
         let len = usize::try_from(metadata.len()).map_err(io::Error::other)?;
         let is_same_file = self.inode == metadata.ino();
-        self.mappings.truncate(if is_same_file {
+        let kept_mappings = if is_same_file {
             len.div_ceil(MAPPING_BYTES)
         } else {
             0
-        });
+        };
+        self.mappings.truncate(kept_mappings);
         self.inode = metadata.ino();
         self.len = None;
-        for (at, offset) in (0..len).step_by(MAPPING_BYTES).enumerate() {
-            if at == self.mappings.len() {
+        for (index, offset) in (0..len).step_by(MAPPING_BYTES).enumerate() {
+            if index == self.mappings.len() {
                 let fd = file.as_raw_fd();
                 self.mappings.push(Mapping::new(
                     MAPPING_BYTES,
@@ -132,7 +138,7 @@ impl LockedFile {
                     offset,
                 )?);
             }
-            match self.mappings[at].lock(len - offset) {
+            match self.mappings[index].lock(len - offset) {
                 // The file has shrunk meanwhile. The next check has its new length.
                 Err(_) if file.metadata()?.len() < metadata.len() => return Ok(()),
                 result => result?,

@@ -52,6 +52,7 @@ impl Work {
     fn so_far() -> Self {
         let [stat, io] = ["/proc/self/stat", "/proc/self/io"]
             .map(|path| fs::read_to_string(path).unwrap_or_default());
+        // `utime` and `stime` are fields 14 and 15. Field 2 is the name in parentheses, which may contain spaces.
         let after_name = stat.rsplit(')').next().unwrap_or_default();
         let times = after_name.split_whitespace().skip(11).take(2);
         let bytes = io.lines().filter_map(|line| {

@@ -167,17 +167,20 @@ enum Wait {
 }
 
 impl Shared {
+    /// Queues a job, and starts a thread if none is free. A job that must not wait goes to the front of the queue.
     fn submit(self: &Arc<Self>, job: Job, wait: Wait) -> io::Result<()> {
         let mut state = self.state.lock();
         if state.is_stopped {
             return Err(io::Error::other("the thread pool is stopped"));
         }
         let has_free_thread = state.busy + state.jobs.len() < state.threads;
-        if !has_free_thread
-            && let Err(error) = self.start_thread(&mut state)
-            && (wait == Wait::Forbidden || state.threads == 0)
-        {
-            return Err(error);
+        if !has_free_thread {
+            let started = self.start_thread(&mut state);
+            // Without a new thread, the job is accepted only if it may wait for a busy one.
+            let can_wait = wait == Wait::Allowed && state.threads > 0;
+            if !can_wait {
+                started?;
+            }
         }
         match wait {
             Wait::Allowed => state.jobs.push_back(job),
@@ -188,6 +191,7 @@ impl Shared {
         Ok(())
     }
 
+    /// Adds a thread to the pool. Fails with `WouldBlock` if the pool has `threads_max` threads.
     fn start_thread(self: &Arc<Self>, state: &mut State) -> io::Result<()> {
         if state.threads >= self.options.threads_max {
             return Err(io::ErrorKind::WouldBlock.into());

@@ -93,10 +93,14 @@ impl Scheduling {
     /// Returns it in milliseconds if it has changed.
     pub fn update_read_interval(&mut self) -> Option<u64> {
         let delay = self.is_batch.then(total_run_queue_delay);
-        let before = std::mem::replace(&mut self.run_queue_delay, delay);
-        let interval_ms = before.zip(delay).map_or(0, |(b, w)| read_interval_ms(b, w));
-        let changes = std::mem::replace(&mut self.read_interval_ms, interval_ms) != interval_ms;
-        changes.then_some(interval_ms)
+        let previous_delay = std::mem::replace(&mut self.run_queue_delay, delay);
+        let interval_ms = match (previous_delay, delay) {
+            (Some(before), Some(now)) => read_interval_ms(before, now),
+            _ => 0,
+        };
+        let has_changed = interval_ms != self.read_interval_ms;
+        self.read_interval_ms = interval_ms;
+        has_changed.then_some(interval_ms)
     }
 
     /// Updates `is_batch` from one sample, without setting the policy of any thread. Returns true if it has changed.

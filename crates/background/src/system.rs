@@ -26,7 +26,8 @@ mod linux {
         sched_period: 0,
     };
 
-    /// Tries the calls in a child process if there is a filter, because a process cannot read its own.
+    /// Returns true if the scheduling calls do not kill the process. A process cannot read its seccomp filter, so if it
+    /// has one, a child process tries the calls.
     fn survives_scheduling_calls() -> bool {
         // SAFETY: the child makes only system calls, which are safe after a fork, and exits. The null pointers make the scheduling
         // calls fail without an effect. `waitpid` writes only `status`.

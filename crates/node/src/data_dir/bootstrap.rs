@@ -18,7 +18,7 @@ use quorate_wal::{Batch, Entry, HardState, Recovered, Wal};
 
 use crate::data_dir::recovery::{self, Restore};
 use crate::data_dir::unused_space::shrink_if_disk_is_full;
-use crate::data_dir::{force_new_cluster, is_one_history, notes};
+use crate::data_dir::{force_new_cluster, is_one_lineage, notes};
 
 mod durability;
 mod error;
@@ -162,8 +162,8 @@ pub(crate) fn open_with_lock(
     };
     let snapshot_dir = SnapshotDir::new(disk, &snap_dir, backend_path, backend_options);
     let mut backend = open_backend(&snapshot_dir, &recovered)?;
-    let stored_lineage = notes::read_history(&**disk, &options.data_dir, identity);
-    if has_log && !is_one_history(stored_lineage, Some(&backend), &recovered) {
+    let stored_lineage = notes::read_lineage(&**disk, &options.data_dir, identity);
+    if has_log && !is_one_lineage(stored_lineage, Some(&backend), &recovered) {
         return Err(Error::LogOfOtherHistory(wal_dir));
     }
     continue_short_log(&backend, &mut wal, &mut recovered, options.alone)?;

@@ -194,8 +194,8 @@ impl DataDir {
                 return None;
             }
         }
-        let stored_lineage = self.stored_history(log.identity);
-        is_one_history(stored_lineage, backend, &log).then_some(log)
+        let stored_lineage = self.stored_lineage(log.identity);
+        is_one_lineage(stored_lineage, backend, &log).then_some(log)
     }
 
     /// Returns the copy that a database and its WAL hold together.
@@ -206,7 +206,7 @@ impl DataDir {
             member_id: 0,
         });
         let applied = backend.map_or(0, |backend| backend.durable().index);
-        let (committed_lineage, whole) = self.histories(identity, backend, log);
+        let (committed_lineage, whole) = self.lineages(identity, backend, log);
         let entries = log.map_or(&[][..], |log| &log.entries);
         let mut members = backend.map(members_of).unwrap_or_default();
         for entry in entries.iter().filter(|entry| entry.index > applied) {
@@ -226,7 +226,7 @@ impl DataDir {
 
     /// Returns the lineage summary of a member with data, if its stored lineage ends where its database does.
     fn stored_summary(&self, owner: Identity, backend: &Backend) -> Option<LineageSummary> {
-        let lineage = self.stored_history(owner)?;
+        let lineage = self.stored_lineage(owner)?;
         (lineage.index == backend.durable().index && !lineage.is_blank).then(|| LineageSummary {
             may_vote: true,
             ..summary_of(owner, lineage, Some(backend))
@@ -266,13 +266,13 @@ impl DataDir {
     }
 
     /// Returns the lineage that is known to be committed, and that of the whole log if there is one.
-    fn histories(
+    fn lineages(
         &self,
         identity: Identity,
         backend: Option<&Backend>,
         log: Option<&Recovered>,
     ) -> (Lineage, Option<Lineage>) {
-        let stored = self.stored_history(identity);
+        let stored = self.stored_lineage(identity);
         let applied = backend.map(Backend::durable).unwrap_or_default();
         let Some(log) = log else {
             let mut lineage = stored.unwrap_or_default();
@@ -289,16 +289,16 @@ impl DataDir {
         (lineage, Some(whole))
     }
 
-    fn stored_history(&self, owner: Identity) -> Option<Lineage> {
-        notes::read_history(&*self.disk, self.path(), owner)
+    fn stored_lineage(&self, owner: Identity) -> Option<Lineage> {
+        notes::read_lineage(&*self.disk, self.path(), owner)
     }
 
     /// Returns the lineage of an opened directory, and stores it if it has a new origin, branch or term.
-    pub(super) fn recover_history(&self, opened: &Opened) -> Lineage {
+    pub(super) fn recover_lineage(&self, opened: &Opened) -> Lineage {
         let owner = opened.wal.identity();
         let log = &opened.log;
         let backend = &opened.stores.backend;
-        let stored = self.stored_history(owner);
+        let stored = self.stored_lineage(owner);
         let committed = log.hard_state.commit.max(backend.durable().index);
         let origin = origin_of(Some(backend), log.snapshot);
         let lineage = Lineage::recover(
@@ -345,7 +345,7 @@ fn summary_of(owner: Identity, lineage: Lineage, backend: Option<&Backend>) -> L
 
 /// Returns false if the WAL has another lineage than the database and the `stored` lineage, which share a volume. Equal
 /// IDs do not prove that they belong together.
-pub(crate) fn is_one_history(
+pub(crate) fn is_one_lineage(
     stored: Option<Lineage>,
     backend: Option<&Backend>,
     log: &Recovered,

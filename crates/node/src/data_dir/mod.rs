@@ -46,7 +46,7 @@ use crate::data_dir::bootstrap::{
 };
 use crate::data_dir::recovery::Restore;
 
-pub(crate) use self::copy::is_one_history;
+pub(crate) use self::copy::is_one_lineage;
 pub use self::copy::{DataCopy, Peer};
 pub use self::notes::{Forced, Moved, store_history, store_loss, store_sources};
 pub use self::repairs::{Fault, Repairs};
@@ -268,7 +268,7 @@ impl DataDir {
         if opened.is_new {
             Note::remove(&*self.disk, self.path());
         }
-        let lineage = self.recover_history(&opened);
+        let lineage = self.recover_lineage(&opened);
         Ok((opened, lineage))
     }
 

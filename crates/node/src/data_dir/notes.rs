@@ -162,7 +162,7 @@ impl<T> Owned<T> {
 }
 
 /// Returns the stored history if it is that of `owner`.
-pub(crate) fn read_history(disk: &dyn Disk, data_dir: &Path, owner: Identity) -> Option<Lineage> {
+pub(crate) fn read_lineage(disk: &dyn Disk, data_dir: &Path, owner: Identity) -> Option<Lineage> {
     read_checked::<Owned<_>>(disk, &data_dir.join("member").join(HISTORY))?.of(owner)
 }
 

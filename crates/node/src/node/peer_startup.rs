@@ -188,7 +188,7 @@ fn start_tasks(config: &Config, peers: &Peers, topics: &Topics, checker: HashChe
     }
     cluster.start(
         tasks::HISTORY_FILE,
-        handshakes.clone().store_histories(cluster.pool.clone()),
+        handshakes.clone().store_lineages(cluster.pool.clone()),
     );
     let recorder = topics.insight.recorder.clone();
     cluster.start(tasks::EVENTS_FILE, recorder.keep(cluster.pool.clone()));

@@ -162,7 +162,7 @@ impl Handshakes {
     }
 
     /// Returns the task that stores each later lineage.
-    pub(crate) fn store_histories(self, pool: ThreadPool) -> impl Future<Output = ()> {
+    pub(crate) fn store_lineages(self, pool: ThreadPool) -> impl Future<Output = ()> {
         let mut unstored = self.unstored.subscribe();
         async move {
             while unstored.changed().await.is_ok() {
@@ -174,7 +174,7 @@ impl Handshakes {
     }
 
     /// Stores the lineage of a member that ends. Its log may not show that the last entries are committed.
-    pub(crate) fn store_last_history(&self, member: &Member) {
+    pub(crate) fn store_last_lineage(&self, member: &Member) {
         self.store(&member.history_summary().history, true);
     }
 

@@ -40,7 +40,7 @@ impl<O: ReplySink> RaftLoop<O> {
         self.peers.cluster.transport.stop();
         let backend = self.member.stores().backend.clone();
         self.log_damage();
-        self.peers.handshakes.store_last_history(&self.member);
+        self.peers.handshakes.store_last_lineage(&self.member);
         self.disk_threads.join();
         if let ExitReason::Fatal(why) = exit_reason {
             // A damaged database is flushed. Otherwise a start after a salvage would apply acknowledged entries again,

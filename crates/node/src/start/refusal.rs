@@ -10,7 +10,7 @@ use crate::data_dir::{Content, REPLACED_FILE, notes};
 pub(super) fn describe(refusal: Refusal, survey: Survey<'_>, is_first: bool) -> String {
     let Survey { flags, facts, .. } = survey;
     match refusal {
-        Refusal::AnotherHistory => describe_both_histories(survey, is_first).unwrap_or_default(),
+        Refusal::AnotherHistory => describe_both_lineages(survey, is_first).unwrap_or_default(),
         Refusal::Behind => {
             let (urls, index) = match survey.ahead() {
                 Some((answer, summary)) => (answer.urls.join(","), summary.history.index),
@@ -73,7 +73,7 @@ pub(super) fn describe(refusal: Refusal, survey: Survey<'_>, is_first: bool) -> 
 
 /// Describes this member's lineage and its cluster's, with the flags that keep either one. Returns `None` if they do
 /// not conflict.
-fn describe_both_histories(survey: Survey<'_>, is_first: bool) -> Option<String> {
+fn describe_both_lineages(survey: Survey<'_>, is_first: bool) -> Option<String> {
     let copy = survey.facts.copy.as_ref()?;
     let (answer, rival) = survey.rival(is_first)?;
     let own = &LineageSummary {

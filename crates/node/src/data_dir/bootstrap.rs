@@ -18,7 +18,7 @@ use quorate_wal::{Batch, Entry, HardState, Recovered, Wal};
 
 use crate::data_dir::recovery::{self, Restore};
 use crate::data_dir::unused_space::shrink_if_disk_is_full;
-use crate::data_dir::{force_new_cluster, is_one_lineage, notes};
+use crate::data_dir::{DEFAULT_WAL_DIR, SNAP_DIR, force_new_cluster, is_one_lineage, notes};
 
 mod durability;
 mod error;
@@ -55,12 +55,12 @@ pub struct Options {
 
 impl Options {
     pub(crate) fn wal_dir(&self) -> PathBuf {
-        let usual = || self.data_dir.join("member/wal");
+        let usual = || self.data_dir.join(DEFAULT_WAL_DIR);
         self.wal_dir.clone().unwrap_or_else(usual)
     }
 
     pub(crate) fn snap_dir(&self) -> PathBuf {
-        self.data_dir.join("member/snap")
+        self.data_dir.join(SNAP_DIR)
     }
 
     /// Returns the member's directories, each after those that contain it.

@@ -52,6 +52,10 @@ pub use self::notes::{Forced, Moved, store_history, store_loss, store_sources};
 pub use self::repairs::{Fault, Repairs};
 pub use self::set_aside::{Note, OldFiles, REPLACED_FILE};
 
+/// Directory of the database and the snapshots, in the data directory.
+pub(crate) const SNAP_DIR: &str = "member/snap";
+/// Directory of the log, in the data directory, unless `--wal-dir` is set.
+pub(crate) const DEFAULT_WAL_DIR: &str = "member/wal";
 /// Directory of the temporary files of a restore, in the data directory. `snapshot restore` marks its work with a file of this name.
 pub(crate) const RESTORING_DIR: &str = quorate_core::RESTORING;
 

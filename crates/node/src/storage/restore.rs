@@ -10,7 +10,7 @@ use quorate_disk::{Disk, create_dir_durable, remove_tree};
 
 use crate::config::{InitialClusterConfig, url_texts};
 use crate::data_dir::moves::move_file;
-use crate::data_dir::{DataDir, RESTORING_DIR};
+use crate::data_dir::{DEFAULT_WAL_DIR, DataDir, RESTORING_DIR, SNAP_DIR};
 use crate::error::StartError;
 
 /// Number by which the revision is raised above that of the backup, so that clients drop what they have cached.
@@ -35,7 +35,7 @@ impl Restore {
             peer_urls: url_texts(urls),
         });
         let wal_dir = dir.options().wal_dir();
-        let has_separate_wal_dir = wal_dir != dir.path().join("member/wal");
+        let has_separate_wal_dir = wal_dir != dir.path().join(DEFAULT_WAL_DIR);
         let member = RestoreConfig {
             data_dir: temp.join("data"),
             wal_dir: has_separate_wal_dir.then_some(wal_dir),
@@ -114,7 +114,7 @@ impl Restore {
     /// may be mount points.
     fn move_into_place(&self) -> io::Result<()> {
         let restored = self.temp.join("data");
-        for dir in ["member/snap", "member/wal"] {
+        for dir in [SNAP_DIR, DEFAULT_WAL_DIR] {
             if self.disk.exists(&restored.join(dir))? {
                 self.move_files(&restored.join(dir), &self.data_dir.join(dir))?;
             }

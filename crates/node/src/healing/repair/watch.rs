@@ -14,7 +14,7 @@ use super::can_be_spared;
 use super::rules::is_dispensable;
 use super::source::{OPEN_TIMEOUT, REPAIR_TOPIC, Request};
 use crate::config::Config;
-use crate::data_dir::{Fault, Repairs, notes, store_sources};
+use crate::data_dir::{Fault, Repairs, SNAP_DIR, notes, store_sources};
 use crate::error::Failure;
 use crate::peers::{ClusterClient, reports_of};
 use crate::queue::{Event, Report};
@@ -51,10 +51,7 @@ impl DamageWatch {
         let data_dir = &self.data_dir;
         let repairs: Repairs = notes::read(disk, data_dir, notes::REPAIRS);
         let failed_ms: u64 = notes::read(disk, data_dir, notes::REPAIR_FAILED);
-        let free = disk
-            .free_space(&data_dir.join("member/snap"))
-            .ok()
-            .flatten();
+        let free = disk.free_space(&data_dir.join(SNAP_DIR)).ok().flatten();
         let needed_bytes = self.cluster.live.backend().sizes().in_use_bytes;
         self.repairs
             && repairs.allows(Fault::Damage, unix_time_ms())

@@ -303,7 +303,9 @@ impl TimelineCatalog {
 
     /// Returns the index at which its last chain ends.
     pub(crate) fn end_index(&self) -> u64 {
-        self.chains.last().map_or(0, |h| h.end().position.index)
+        self.chains
+            .last()
+            .map_or(0, |chain| chain.end().position.index)
     }
 
     pub(crate) fn oldest_index(&self) -> u64 {

@@ -100,11 +100,12 @@ impl Catalog {
         scope: Scope,
     ) -> Result<Plan<'_>, Error> {
         let mut chains = intact.chains_in(scope)?;
-        let is_in_scope = |t: &&TimelineCatalog| chains.iter().any(|h| h.timeline == t.timeline);
+        let is_in_scope =
+            |t: &&TimelineCatalog| chains.iter().any(|chain| chain.timeline == t.timeline);
         let relations = TimelineRelations::of(self.timelines.iter().filter(is_in_scope));
         chains.retain(|chain| relations.standing(chain.timeline.id) != Standing::Trial);
         let newest = newest(archive, &chains, &relations)?;
-        let is_newest = |chain: &Chain| newest.iter().any(|h| std::ptr::eq(*h, chain));
+        let is_newest = |chain: &Chain| newest.iter().any(|other| std::ptr::eq(*other, chain));
         let all = chains.clone();
         chains.retain(|chain| {
             let (start, end) = (chain.start(), chain.end());
@@ -119,7 +120,8 @@ impl Catalog {
         let longest = Chain::without_continued(archive, chains.clone())?;
         let mut chosen = longest.clone();
         chosen.retain(|earlier| {
-            let continues = |h: &&Chain| relations.continues(h.timeline.id, earlier.timeline.id);
+            let continues =
+                |other: &&Chain| relations.continues(other.timeline.id, earlier.timeline.id);
             !longest.iter().any(continues)
         });
         let (chain, mark) = match (&chosen[..], target) {
@@ -162,7 +164,7 @@ impl Catalog {
         let goal = match mark {
             Some(mark) => goal_of(archive, chain, &all, mark.index)?,
             None => Goal {
-                ends: chains.iter().map(|h| h.end().position).collect(),
+                ends: chains.iter().map(|other| other.end().position).collect(),
                 moment: Moment::Revision(revision),
             },
         };
@@ -246,12 +248,12 @@ impl Catalog {
             chains.retain(|chain| selector.selects(chain));
         }
         let has_any = !chains.is_empty();
-        chains.retain(|h| scope.cluster_id.is_none_or(|id| self.is_of(h, id)));
+        chains.retain(|chain| scope.cluster_id.is_none_or(|id| self.is_of(chain, id)));
         // A cluster that was founded again with the same flags has the same id.
         let latest = chains
             .iter()
-            .max_by_key(|h| h.end().time_ms)
-            .map(|h| self.of(h));
+            .max_by_key(|chain| chain.end().time_ms)
+            .map(|chain| self.of(chain));
         if let Some(family) = latest
             .filter(|_| scope.cluster_id.is_some())
             .map(TimelineCatalog::family)
@@ -260,8 +262,9 @@ impl Catalog {
                 .timelines
                 .iter()
                 .any(|t| t.timeline.id == family && t.descent().is_some());
-            chains.retain(|h| {
-                self.of(h).family() == family || !is_recorded && self.of(h).descent().is_none()
+            chains.retain(|chain| {
+                self.of(chain).family() == family
+                    || !is_recorded && self.of(chain).descent().is_none()
             });
         }
         if !chains.is_empty() {
@@ -311,7 +314,7 @@ fn newest<'a>(
 ) -> Result<Vec<&'a Chain>, Error> {
     let mut last = chains.to_vec();
     last.retain(|chain| {
-        let is_followed = |h: &&Chain| h.timeline == chain.timeline && h.follows(chain);
+        let is_followed = |other: &&Chain| other.timeline == chain.timeline && other.follows(chain);
         !chains.iter().any(is_followed)
     });
     let unfollowed = last.clone();
@@ -383,7 +386,10 @@ fn check_not_outlived(
 /// Returns the goal of an entry in a chain. Any of the `others` that continues the chain, or is continued by it, may have the entry.
 fn goal_of(archive: &Archive, chain: &Chain, others: &[&Chain], index: u64) -> Result<Goal, Error> {
     let mut ends = BTreeSet::new();
-    for other in others.iter().filter(|h| h.end().position.index >= index) {
+    for other in others
+        .iter()
+        .filter(|other| other.end().position.index >= index)
+    {
         if other.is_continued(archive, &[chain])? || chain.is_continued(archive, &[other])? {
             ends.insert(other.end().position);
         }
@@ -450,10 +456,14 @@ fn with_earlier_ends(error: Error, all: &[&Chain], dated: &[&Chain], time_ms: u6
     };
     let is_overlapped = |ended: &&&Chain| {
         let end_ms = ended.last_mark_ms();
-        let overlaps = |h: &&Chain| h.timeline > ended.timeline && h.start().time_ms < end_ms;
+        let overlaps =
+            |chain: &&Chain| chain.timeline > ended.timeline && chain.start().time_ms < end_ms;
         end_ms <= time_ms && dated.iter().any(overlaps)
     };
-    let ends = all.iter().filter(is_overlapped).map(|h| h.end().revision);
+    let ends = all
+        .iter()
+        .filter(is_overlapped)
+        .map(|chain| chain.end().revision);
     Error::TimeUnknown {
         first: ends.fold(first, i64::min),
         last,
@@ -463,7 +473,9 @@ fn with_earlier_ends(error: Error, all: &[&Chain], dated: &[&Chain], time_ms: u6
 /// Returns the shortest selector of each chain.
 pub fn selectors(chains: &[&Chain]) -> Vec<String> {
     let selector = |chain: &&Chain| {
-        let same = chains.iter().filter(|h| h.timeline == chain.timeline);
+        let same = chains
+            .iter()
+            .filter(|other| other.timeline == chain.timeline);
         let selector = Selector {
             timeline: chain.timeline.id,
             branch: (same.count() > 1).then_some(chain.end().position.hash),

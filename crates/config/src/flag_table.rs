@@ -16,90 +16,50 @@ use crate::old_flags;
 pub(crate) struct Section {
     pub(crate) title: &'static str,
     pub(crate) flags: &'static [Flag],
+    /// True if the section configures a feature that no version of etcd has.
+    is_own: bool,
+}
+
+impl Section {
+    const fn new(title: &'static str, flags: &'static [Flag]) -> Self {
+        Self {
+            title,
+            flags,
+            is_own: false,
+        }
+    }
+
+    const fn own(title: &'static str, flags: &'static [Flag]) -> Self {
+        Self {
+            title,
+            flags,
+            is_own: true,
+        }
+    }
 }
 
 /// All flags except those of old versions, in the order of the help text.
 pub(crate) const SECTIONS: &[Section] = &[
-    Section {
-        title: "Member",
-        flags: member::FLAGS,
-    },
-    Section {
-        title: "Clustering",
-        flags: clustering::FLAGS,
-    },
-    Section {
-        title: "Security",
-        flags: security::FLAGS,
-    },
-    Section {
-        title: "Auth",
-        flags: security::AUTH,
-    },
-    Section {
-        title: "Profiling and Monitoring",
-        flags: observability::MONITORING,
-    },
-    Section {
-        title: "Logging",
-        flags: observability::LOGGING,
-    },
-    Section {
-        title: "Distributed tracing",
-        flags: observability::TRACING,
-    },
-    Section {
-        title: "Features",
-        flags: features::FLAGS,
-    },
-    Section {
-        title: "v2 API",
-        flags: v2::FLAGS,
-    },
-    Section {
-        title: "Unsafe feature",
-        flags: features::UNSAFE,
-    },
-    Section {
-        title: "Resources",
-        flags: crate::resource_limits::FLAGS,
-    },
-    Section {
-        title: "Healing",
-        flags: crate::healing::FLAGS,
-    },
-    Section {
-        title: "Enabled by default",
-        flags: crate::extras::FLAGS,
-    },
-    Section {
-        title: "Audit log and console",
-        flags: crate::insight::FLAGS,
-    },
-    Section {
-        title: "Continuous backup",
-        flags: crate::backup::FLAGS,
-    },
-    Section {
-        title: "Limits by prefix",
-        flags: crate::limits::FLAGS,
-    },
-    Section {
-        title: "Shadow",
-        flags: crate::shadow::FLAGS,
-    },
-    Section {
-        title: "Migration from etcd",
-        flags: crate::migration::FLAGS,
-    },
-    Section {
-        title: "Platforms",
-        flags: crate::platform::FLAGS,
-    },
-    Section {
-        title: "This program",
-        flags: PROGRAM,
-    },
+    Section::new("Member", member::FLAGS),
+    Section::new("Clustering", clustering::FLAGS),
+    Section::new("Security", security::FLAGS),
+    Section::new("Auth", security::AUTH),
+    Section::new("Profiling and Monitoring", observability::MONITORING),
+    Section::new("Logging", observability::LOGGING),
+    Section::new("Distributed tracing", observability::TRACING),
+    Section::new("Features", features::FLAGS),
+    Section::new("v2 API", v2::FLAGS),
+    Section::new("Unsafe feature", features::UNSAFE),
+    Section::own("Resources", crate::resource_limits::FLAGS),
+    Section::own("Healing", crate::healing::FLAGS),
+    Section::own("Enabled by default", crate::extras::FLAGS),
+    Section::own("Audit log and console", crate::insight::FLAGS),
+    Section::own("Continuous backup", crate::backup::FLAGS),
+    Section::own("Limits by prefix", crate::limits::FLAGS),
+    Section::own("Shadow", crate::shadow::FLAGS),
+    Section::own("Migration from etcd", crate::migration::FLAGS),
+    Section::own("Platforms", crate::platform::FLAGS),
+    Section::new("This program", PROGRAM),
 ];
 
 /// Flags for starting this program.
@@ -165,18 +125,8 @@ pub(crate) fn old() -> impl Iterator<Item = &'static Flag> {
 
 /// Returns the flags that no version of etcd has.
 pub(crate) fn own() -> impl Iterator<Item = &'static Flag> {
-    let tables = [
-        crate::resource_limits::FLAGS,
-        crate::healing::FLAGS,
-        crate::extras::FLAGS,
-        crate::insight::FLAGS,
-        crate::backup::FLAGS,
-        crate::limits::FLAGS,
-        crate::shadow::FLAGS,
-        crate::migration::FLAGS,
-        crate::platform::FLAGS,
-    ];
-    tables.into_iter().flatten()
+    let sections = SECTIONS.iter().filter(|section| section.is_own);
+    sections.flat_map(|section| section.flags)
 }
 
 /// Returns all flags. Those of old versions come last.

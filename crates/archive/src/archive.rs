@@ -31,18 +31,21 @@ pub struct Archive {
 /// Metadata of an object, and the reader of its content.
 type Opened<'a> = (Vec<u8>, Box<dyn Read + 'a>);
 
-/// An upload, and the number of its bytes.
-struct Counted<'a>(Box<dyn Upload + 'a>, u64);
+/// An upload that counts its bytes.
+struct CountedUpload<'a> {
+    inner: Box<dyn Upload + 'a>,
+    written_bytes: u64,
+}
 
-impl Write for Counted<'_> {
+impl Write for CountedUpload<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let count = self.0.write(bytes)?;
-        self.1 += count as u64;
+        let count = self.inner.write(bytes)?;
+        self.written_bytes += count as u64;
         Ok(count)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.0.flush()
+        self.inner.flush()
     }
 }
 
@@ -90,9 +93,17 @@ impl Archive {
     /// [`Error::Store`], [`Error::Object`].
     pub fn key_of(&self, timeline: Timeline, name: Name) -> Result<Option<u64>, Error> {
         let path = timeline.path(name);
-        let read = || Ok(read_header(&mut self.store.open(&path)?)?.1);
-        let id = name.is_encrypted().then(read).transpose();
-        id.map_err(|error| Error::of_read(&path, error))
+        if !name.is_encrypted() {
+            return Ok(None);
+        }
+        let failed = |error| Error::of_read(&path, error);
+        let mut object = self
+            .store
+            .open(&path)
+            .map_err(io::Error::from)
+            .map_err(failed)?;
+        let (_, key_id) = read_header(&mut object).map_err(failed)?;
+        Ok(Some(key_id))
     }
 
     /// Returns the timelines of one cluster, the oldest first.
@@ -109,10 +120,16 @@ impl Archive {
         after: &str,
     ) -> Result<Vec<(Name, u64)>, Error> {
         let mut names = Vec::new();
-        let is_in_dir = |name: &Name| matches!(name, Name::Segment(_)) == (dir == "log");
-        let mut visit = |name: &str, size_bytes| {
-            let name = Name::parse(name).filter(is_in_dir);
-            names.extend(name.map(|name| (name, size_bytes)));
+        // The directory `log` has the segments, and `bases` has all other objects.
+        let expects_segments = dir == "log";
+        let mut visit = |text: &str, size_bytes| {
+            let Some(name) = Name::parse(text) else {
+                return;
+            };
+            let is_segment = matches!(name, Name::Segment(_));
+            if is_segment == expects_segments {
+                names.push((name, size_bytes));
+            }
         };
         let dir = format!("{}/{dir}", timeline.dir());
         self.store.list(&dir, after, &mut visit)?;
@@ -149,7 +166,10 @@ impl Archive {
         size_bytes: u64,
         fill: &mut dyn FnMut(&mut dyn Write) -> io::Result<()>,
     ) -> Result<u64, StoreError> {
-        let mut upload = Counted(self.store.create(path, size_bytes)?, 0);
+        let mut upload = CountedUpload {
+            inner: self.store.create(path, size_bytes)?,
+            written_bytes: 0,
+        };
         match &self.keys {
             None => envelope::write(&mut upload, path, metadata, size_bytes, fill)?,
             Some(keys) => {
@@ -160,7 +180,8 @@ impl Archive {
                 encryptor.finish()?;
             }
         }
-        upload.0.finish().map(|()| upload.1)
+        upload.inner.finish()?;
+        Ok(upload.written_bytes)
     }
 
     /// Writes a small object, and returns its size.
@@ -199,7 +220,7 @@ impl Archive {
         self.check_in_steps(timeline, name, &mut || true)
     }
 
-    /// Does the same, and calls `pause` after each step. Gives up if that returns false.
+    /// Reads a whole object and checks its envelope, in steps. Calls `pause` after each step, and gives up if it returns false.
     pub(crate) fn check_in_steps(
         &self,
         timeline: Timeline,
@@ -208,24 +229,28 @@ impl Archive {
     ) -> Result<(), Error> {
         let (_, mut content) = self.open(timeline, name)?;
         let failed = |error| Error::of_read(&timeline.path(name), error);
-        while io::copy(&mut (&mut content).take(STEP_BYTES as u64), &mut io::sink())
-            .map_err(failed)?
-            > 0
-        {
-            pause().then_some(()).ok_or(Error::GivenUp)?;
+        loop {
+            let mut step = content.by_ref().take(STEP_BYTES as u64);
+            let read_bytes = io::copy(&mut step, &mut io::sink()).map_err(failed)?;
+            if read_bytes == 0 {
+                return Ok(());
+            }
+            if !pause() {
+                return Err(Error::GivenUp);
+            }
         }
-        Ok(())
     }
 
-    /// Reads and checks the first of some segments. Returns those that it has read.
+    /// Reads and checks segments in the given order, up to the limits for one check. Returns the segments that it has read.
     pub(crate) fn check_segments<'a>(
         &self,
         segments: impl Iterator<Item = &'a Edge>,
     ) -> Result<Vec<Edge>, Error> {
         let chosen = first_segments(segments.take(CHECKED_SEGMENTS_MAX));
         for batch in chosen.chunks(PREFETCH_SEGMENTS_MAX) {
-            self.read_segments(batch)
-                .try_for_each(|read| read.map(drop))?;
+            for segment in self.read_segments(batch) {
+                segment?;
+            }
         }
         Ok(chosen)
     }
@@ -253,6 +278,7 @@ impl Archive {
         read.expect("one result for each name")
     }
 
+    /// Decrypts, unpacks and decodes the download of a segment.
     fn decode_segment(
         &self,
         bytes: Result<Bytes, StoreError>,
@@ -262,7 +288,8 @@ impl Archive {
         let input = Box::new(io::Cursor::new(bytes?));
         let (metadata, reader) = self.unwrap(input, path, name.is_encrypted)?;
         let mut content = Vec::new();
-        if reader.take(CONTENT_BYTES_MAX).read_to_end(&mut content)? as u64 == CONTENT_BYTES_MAX {
+        let content_bytes = reader.take(CONTENT_BYTES_MAX).read_to_end(&mut content)?;
+        if content_bytes as u64 == CONTENT_BYTES_MAX {
             return Err(Fault::changed("it is too large").into());
         }
         Ok(Segment::decode(&metadata, content.into(), name)?)
@@ -293,7 +320,7 @@ impl Archive {
     }
 }
 
-/// Returns the first segments, as many as are read at once.
+/// Returns the leading segments, up to the one with which their total size reaches [`READ_BYTES`].
 pub(crate) fn first_segments<'a>(segments: impl Iterator<Item = &'a Edge>) -> Vec<Edge> {
     let mut chosen = Vec::new();
     let mut bytes = 0_u64;

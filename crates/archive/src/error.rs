@@ -133,15 +133,19 @@ impl Error {
         matches!(self, Self::Object { name, .. } | Self::Replay { name, .. } if name == path)
     }
 
-    /// Converts an error of reading the object `name`. The store's own errors and faults travel inside of `io::Error`.
+    /// Converts an error of reading the object `name`. The `io::Error` may wrap a [`StoreError`] or a [`Fault`].
     pub(crate) fn of_read(name: &str, error: io::Error) -> Self {
-        let fault = match error.downcast::<StoreError>() {
-            Ok(StoreError::NotFound) => Fault::Missing,
-            Ok(error) => return error.into(),
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Fault::Cut,
-            Err(error) => error
-                .downcast()
-                .unwrap_or_else(|e| Fault::Changed(e.to_string())),
+        let error = match error.downcast::<StoreError>() {
+            Ok(StoreError::NotFound) => return Fault::Missing.of(name),
+            Ok(store_error) => return store_error.into(),
+            Err(error) => error,
+        };
+        if error.kind() == io::ErrorKind::UnexpectedEof {
+            return Fault::Cut.of(name);
+        }
+        let fault = match error.downcast::<Fault>() {
+            Ok(fault) => fault,
+            Err(error) => Fault::Changed(error.to_string()),
         };
         fault.of(name)
     }

@@ -56,7 +56,9 @@ impl Store for MemoryStore {
         visit: &mut dyn FnMut(&str, u64),
     ) -> Result<(), StoreError> {
         let prefix = format!("{dir}/");
-        for (name, bytes) in self.objects().range(format!("{prefix}{after}\0")..) {
+        // Appending a NUL byte gives the smallest name that sorts after `after`.
+        let first = format!("{prefix}{after}\0");
+        for (name, bytes) in self.objects().range(first..) {
             match name.strip_prefix(&prefix) {
                 Some(name) => visit(name, bytes.len() as u64),
                 None => break,
@@ -67,11 +69,14 @@ impl Store for MemoryStore {
 
     fn dirs(&self, dir: &str) -> Result<Vec<String>, StoreError> {
         let objects = self.objects();
-        let below = objects.keys().filter_map(|name| match dir {
+        let relative_names = objects.keys().filter_map(|name| match dir {
             "" => Some(name.as_str()),
             dir => name.strip_prefix(dir)?.strip_prefix('/'),
         });
-        let dirs: BTreeSet<_> = below.filter_map(|n| Some(n.split_once('/')?.0)).collect();
+        let dirs: BTreeSet<_> = relative_names
+            .filter_map(|name| name.split_once('/'))
+            .map(|(subdir, _)| subdir)
+            .collect();
         Ok(dirs.into_iter().map(str::to_owned).collect())
     }
 

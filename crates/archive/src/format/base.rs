@@ -36,6 +36,7 @@ impl Metadata {
         bytes
     }
 
+    /// Decodes the shape in the header of this module. Returns `None` if a required field is missing.
     pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
         Some(Self {
             term: bytes.try_get_u64_le().ok()?,

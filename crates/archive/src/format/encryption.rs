@@ -105,28 +105,27 @@ impl<R: Read> Decryptor<R> {
         })
     }
 
+    /// Reads, authenticates and decrypts the next piece.
     fn read_piece(&mut self) -> io::Result<()> {
         let mut piece = std::mem::take(&mut self.piece).into_inner();
         piece.clear();
-        let whole = PIECE_BYTES + TAG_BYTES;
+        let full_len = PIECE_BYTES + TAG_BYTES;
         let len = (&mut self.input)
-            .take(whole as u64)
+            .take(full_len as u64)
             .read_to_end(&mut piece)?;
         if len < TAG_BYTES {
             return Err(Fault::Cut.into());
         }
-        let nonce = nonce(self.pieces, len < whole);
-        if self
-            .key
-            .open_in_place(nonce, Aad::empty(), &mut piece)
-            .is_err()
-        {
+        let is_last = len < full_len;
+        let nonce = nonce(self.pieces, is_last);
+        let decrypted = self.key.open_in_place(nonce, Aad::empty(), &mut piece);
+        if decrypted.is_err() {
             return Err(Fault::changed("it was modified, truncated or swapped").into());
         }
         piece.truncate(len - TAG_BYTES);
         self.piece = io::Cursor::new(piece);
         self.pieces += 1;
-        self.has_ended = len < whole;
+        self.has_ended = is_last;
         Ok(())
     }
 }
@@ -147,10 +146,12 @@ pub(crate) fn read_header(input: &mut impl Read) -> io::Result<([u8; HEADER_BYTE
     let Some(mut fields) = header.strip_prefix(MAGIC) else {
         return Err(Fault::changed("its encryption header is invalid").into());
     };
-    match (fields.get_u32_le(), fields.get_u64_le()) {
-        (VERSION, id) => Ok((header, id)),
-        (version, _) => Err(Fault::Newer(version).into()),
+    let version = fields.get_u32_le();
+    if version != VERSION {
+        return Err(Fault::Newer(version).into());
     }
+    let key_id = fields.get_u64_le();
+    Ok((header, key_id))
 }
 
 fn nonce(number: u64, is_last: bool) -> Nonce {

@@ -78,11 +78,11 @@ pub(crate) fn read<R: Read>(input: R, name: &str) -> io::Result<(Vec<u8>, Conten
         version => return Err(Fault::Newer(version).into()),
     }
     let name_bytes = fields.try_get_u16_le().map_err(|_| malformed())?;
-    let (found, metadata) = fields
+    let (stored_name, metadata) = fields
         .split_at_checked(name_bytes.into())
         .ok_or_else(malformed)?;
-    if found != name.as_bytes() {
-        return Err(Fault::Swapped(String::from_utf8_lossy(found).into_owned()).into());
+    if stored_name != name.as_bytes() {
+        return Err(Fault::Swapped(String::from_utf8_lossy(stored_name).into_owned()).into());
     }
     let mut decoder = zstd::Decoder::with_buffer(input)?.single_frame();
     decoder.window_log_max(WINDOW_LOG)?;
@@ -127,13 +127,14 @@ fn skippable_frame(magic: u32, content: &[u8]) -> Vec<u8> {
     [&magic.to_le_bytes(), &size.to_le_bytes(), content].concat()
 }
 
+/// Reads a skippable frame, and returns its content. Fails if it has another magic, or more than `bytes_max` of content.
 fn read_skippable_frame(input: &mut impl Read, magic: u32, bytes_max: u32) -> io::Result<Vec<u8>> {
     let mut head = [0; 8];
     input.read_exact(&mut head)?;
     let mut head = &head[..];
-    let found = head.get_u32_le();
+    let stored_magic = head.get_u32_le();
     let size = head.get_u32_le();
-    if found != magic || size > bytes_max {
+    if stored_magic != magic || size > bytes_max {
         return Err(Fault::changed("a frame is malformed").into());
     }
     let mut content = vec![0; size as usize];

@@ -8,6 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use sha2::{Digest as _, Sha256};
 
 const KEY_BYTES: usize = 32;
+const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// Keys for encryption. The first one encrypts, and all decrypt.
 #[derive(Clone)]
@@ -37,10 +38,12 @@ impl Keys {
     pub fn parse(bytes: &[u8]) -> Result<Self, KeyFileError> {
         let text = String::from_utf8_lossy(bytes);
         let mut keys = Vec::new();
-        for (at, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
-            let line = line.split('#').next().unwrap_or_default().trim();
-            if !line.is_empty() {
-                keys.push(Key::parse(line).ok_or(KeyFileError::Line(at + 1))?);
+        let text = text.trim_start_matches(BYTE_ORDER_MARK);
+        for (line_number, line) in (1..).zip(text.lines()) {
+            let without_comment = line.split('#').next().unwrap_or_default().trim();
+            if !without_comment.is_empty() {
+                let key = Key::parse(without_comment).ok_or(KeyFileError::Line(line_number))?;
+                keys.push(key);
             }
         }
         match keys.is_empty() {
@@ -70,15 +73,20 @@ impl fmt::Debug for Keys {
 }
 
 impl Key {
+    /// Parses a key in hexadecimal or base64. The length of the text tells them apart.
     fn parse(text: &str) -> Option<Self> {
-        let bytes = if text.len() == 2 * KEY_BYTES {
-            let digit = |c: u8| u8::try_from(char::from(c).to_digit(16)?).ok();
-            let byte = |pair: &[u8]| Some(digit(pair[0])? << 4 | digit(pair[1])?);
-            text.as_bytes().chunks(2).map(byte).collect::<Option<_>>()?
-        } else {
-            STANDARD.decode(text).ok()?
-        };
-        bytes.try_into().ok().map(Self)
+        let is_hexadecimal = text.len() == 2 * KEY_BYTES;
+        if !is_hexadecimal {
+            let bytes = STANDARD.decode(text).ok()?;
+            return bytes.try_into().ok().map(Self);
+        }
+        let mut key = [0; KEY_BYTES];
+        for (byte, digits) in key.iter_mut().zip(text.as_bytes().chunks(2)) {
+            let high = char::from(digits[0]).to_digit(16)?;
+            let low = char::from(digits[1]).to_digit(16)?;
+            *byte = u8::try_from(high * 16 + low).ok()?;
+        }
+        Some(Self(key))
     }
 
     /// Returns the first 8 bytes of the key's SHA-256.

@@ -99,14 +99,19 @@ impl Name {
         let plain = text.strip_suffix(ENCRYPTED_SUFFIX);
         let is_encrypted = plain.is_some();
         let (numbers, suffix) = plain.unwrap_or(text).split_once('.')?;
-        let numbers = numbers.split('-').map(|n| u64::from_str_radix(n, 16).ok());
-        let name = match (suffix, &numbers.collect::<Option<Vec<_>>>()?[..]) {
-            ("zst", [first, hash, end @ ..]) => {
-                let index = first.checked_sub(1)?;
-                let hash = *hash;
+        let numbers = numbers
+            .split('-')
+            .map(|number| u64::from_str_radix(number, 16).ok())
+            .collect::<Option<Vec<_>>>()?;
+        let name = match (suffix, numbers.as_slice()) {
+            ("zst", [first_index, from_hash, end @ ..]) => {
+                let from = Position {
+                    index: first_index.checked_sub(1)?,
+                    hash: *from_hash,
+                };
                 Self::Segment(SegmentName {
-                    from: Position { index, hash },
-                    end: checkpoint(end).filter(|end| end.position.index > index)?,
+                    from,
+                    end: checkpoint(end).filter(|end| end.position.index > from.index)?,
                     is_encrypted,
                 })
             }
@@ -119,6 +124,7 @@ impl Name {
             ("oldest", [index]) if *index <= NUMBER_MAX => Self::Oldest(*index, is_encrypted),
             (kind, numbers) => Self::Note(Note::parse(kind, numbers)?),
         };
+        // Only the canonical spelling counts, because the object is later opened by its formatted name.
         (name.to_string() == text).then_some(name)
     }
 
@@ -132,11 +138,15 @@ impl Name {
     }
 }
 
+/// Converts the five numbers of `END` in a name. Returns `None` if one is out of range.
 fn checkpoint(numbers: &[u64]) -> Option<Checkpoint> {
     let &[index, hash, anchor, revision, time_ms] = numbers else {
         return None;
     };
-    (anchor <= index && index.max(time_ms) <= NUMBER_MAX).then_some(Checkpoint {
+    if anchor > index || index > NUMBER_MAX || time_ms > NUMBER_MAX {
+        return None;
+    }
+    Some(Checkpoint {
         position: Position { index, hash },
         anchor,
         revision: revision.try_into().ok()?,
@@ -146,7 +156,7 @@ fn checkpoint(numbers: &[u64]) -> Option<Checkpoint> {
 
 impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = |end: &Checkpoint| {
+        let format_end = |end: &Checkpoint| {
             let Position { index, hash } = end.position;
             let anchor = end.anchor;
             let revision = end.revision;
@@ -157,12 +167,16 @@ impl fmt::Display for Name {
             Self::Segment(SegmentName { from, end, .. }) => {
                 let first = from.index + 1;
                 let hash = from.hash;
-                write!(f, "{first:016x}-{hash:016x}-{}.zst", text(end))?;
+                write!(f, "{first:016x}-{hash:016x}-{}.zst", format_end(end))?;
             }
             Self::Base(base) => {
                 let previous = base.previous;
                 let log_end = base.log_end;
-                write!(f, "{}-{previous:x}-{log_end:x}.db.zst", text(&base.end))?;
+                write!(
+                    f,
+                    "{}-{previous:x}-{log_end:x}.db.zst",
+                    format_end(&base.end)
+                )?;
             }
             Self::Oldest(index, _) => write!(f, "{index:016x}.oldest")?,
             Self::Note(note) => note.fmt(f)?,

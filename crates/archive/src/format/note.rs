@@ -53,14 +53,16 @@ pub struct Rehearsed {
 }
 
 impl Note {
+    /// Builds a note from the suffix and the numbers of its name. Returns `None` if they fit no kind of note.
     pub(super) fn parse(kind: &str, numbers: &[u64]) -> Option<Self> {
         let revision = |number: u64| i64::try_from(number).ok();
         Some(match (kind, numbers) {
-            ("descent", &[family, parent, parent_revision, origin_revision, branch]) => {
+            ("descent", &[family, parent_id, parent_revision, origin_revision, branch]) => {
+                let parent = (TimelineId(parent_id), revision(parent_revision)?);
+                let has_parent = parent_id > 0;
                 Self::Descent(Descent {
                     family: TimelineId(family),
-                    parent: (parent > 0)
-                        .then_some((TimelineId(parent), revision(parent_revision)?)),
+                    parent: has_parent.then_some(parent),
                     origin_revision: revision(origin_revision)?,
                     branch,
                 })

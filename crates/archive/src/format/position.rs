@@ -37,12 +37,15 @@ impl Position {
     /// Returns the position after the next entry.
     #[must_use]
     pub fn after(self, entry: &Entry) -> Self {
-        let before = if is_distinctive(entry) { 0 } else { self.hash };
-        let data = (entry.data.len() as u64) << 32 | u64::from(crc32c_append(0, &entry.data));
-        let fields = [entry.index, entry.term, entry.kind.into(), data];
+        // An entry with a request is a new anchor, so the hash starts over.
+        let hash_before = if is_distinctive(entry) { 0 } else { self.hash };
+        let data_len = entry.data.len() as u64;
+        let data_crc = u64::from(crc32c_append(0, &entry.data));
+        let len_and_crc = data_len << 32 | data_crc;
+        let fields = [entry.index, entry.term, entry.kind.into(), len_and_crc];
         Self {
             index: entry.index,
-            hash: fields.into_iter().fold(before, mix),
+            hash: fields.into_iter().fold(hash_before, mix),
         }
     }
 }

@@ -26,12 +26,18 @@ impl RestoredFrom {
         bytes.into()
     }
 
+    /// Reads the row. Returns `None` if it is absent, unreadable or malformed.
     pub(crate) fn read(txn: &ReadTxn) -> Option<Self> {
-        let mut bytes = txn.get(Table::Meta, KEY).ok()??;
-        Some(Self {
-            family: TimelineId(bytes.try_get_u64_le().ok()?),
-            timeline: TimelineId(bytes.try_get_u64_le().ok()?),
-            revision: bytes.try_get_i64_le().ok().filter(|r| *r >= 0)?,
+        let Ok(Some(mut bytes)) = txn.get(Table::Meta, KEY) else {
+            return None;
+        };
+        let family = TimelineId(bytes.try_get_u64_le().ok()?);
+        let timeline = TimelineId(bytes.try_get_u64_le().ok()?);
+        let revision = bytes.try_get_i64_le().ok()?;
+        (revision >= 0).then_some(Self {
+            family,
+            timeline,
+            revision,
         })
     }
 }

@@ -74,7 +74,9 @@ impl SegmentBuilder {
         self.content.put_u8(if is_late { LATE_MARK } else { MARK });
         self.content.put_i64_le(self.end.revision);
         self.content.put_u64_le(self.end.time_ms);
-        if let Some(since_ms @ 1..) = dated.late_since_ms
+        // A late mark without metadata is read as late since time 0, so that value needs no record.
+        if let Some(since_ms) = dated.late_since_ms
+            && since_ms > 0
             && self.metadata.len() < METADATA_BYTES_MAX
         {
             self.metadata.put_u64_le(mark.index);
@@ -120,27 +122,34 @@ impl Segment {
         if position != name.end.position {
             return Err(Fault::changed("its entries do not match its name"));
         }
+        // The metadata has the earliest possible time of some late marks.
         while let (Ok(index), Ok(since_ms)) = (metadata.try_get_u64_le(), metadata.try_get_u64_le())
         {
-            if let Ok(at) = segment.marks.binary_search_by_key(&index, |d| d.mark.index) {
-                segment.marks[at].late_since_ms = Some(since_ms);
+            let marks = &mut segment.marks;
+            if let Ok(at) = marks.binary_search_by_key(&index, |dated| dated.mark.index) {
+                marks[at].late_since_ms = Some(since_ms);
             }
         }
         Ok(segment)
     }
 
+    /// Adds the next record of `content`, and advances `position` if it is an entry. Returns `None` if the record is malformed.
     fn read_record(&mut self, content: &mut Bytes, position: &mut Position) -> Option<()> {
         match content.try_get_u8().ok()? {
             ENTRY => {
                 let kind = content.try_get_u8().ok()?;
                 let term = content.try_get_u64_le().ok()?;
-                let digest = Some(content.try_get_u64_le().ok()?).filter(|digest| *digest != 0);
+                let stored_digest = content.try_get_u64_le().ok()?;
+                let digest = (stored_digest != 0).then_some(stored_digest);
                 let size = content.try_get_u32_le().ok()? as usize;
+                if size > content.len() {
+                    return None;
+                }
                 let entry = Entry {
                     term,
                     index: position.index + 1,
                     kind,
-                    data: (size <= content.len()).then(|| content.split_to(size))?,
+                    data: content.split_to(size),
                 };
                 *position = position.after(&entry);
                 self.entries.push(CommittedEntry { entry, digest });
@@ -151,8 +160,10 @@ impl Segment {
                     revision: content.try_get_i64_le().ok()?,
                     time_ms: content.try_get_u64_le().ok()?,
                 };
-                let last = self.marks.last().copied().unwrap_or_default().mark;
-                (last.index < mark.index && last.time_ms <= mark.time_ms).then_some(())?;
+                let previous = self.marks.last().copied().unwrap_or_default().mark;
+                if mark.index <= previous.index || mark.time_ms < previous.time_ms {
+                    return None;
+                }
                 self.marks.push(DatedMark {
                     mark,
                     late_since_ms: (kind == LATE_MARK).then_some(0),

@@ -47,18 +47,17 @@ impl Catalog {
     pub(crate) fn load_ends(archive: &Archive) -> Result<Self, Error> {
         Self::load_each(archive, |timeline| {
             let mut names = archive.list(timeline, "bases", "")?;
-            let last = TimelineCatalog::of_names(timeline, names.clone())
+            let newest_base = TimelineCatalog::of_names(timeline, names.clone())
                 .bases
                 .pop();
-            names.extend(archive.list(
-                timeline,
-                "log",
-                &format!("{:016x}", last.map_or(0, |base| base.previous)),
-            )?);
+            let previous_base_index = newest_base.map_or(0, |base| base.previous);
+            let after = format!("{previous_base_index:016x}");
+            names.extend(archive.list(timeline, "log", &after)?);
             Ok(TimelineCatalog::of_names(timeline, names))
         })
     }
 
+    /// Calls `load` for each timeline of an archive, and leaves out the empty ones.
     fn load_each(
         archive: &Archive,
         load: impl Fn(Timeline) -> Result<TimelineCatalog, Error>,
@@ -71,14 +70,19 @@ impl Catalog {
 
     /// Removes the object that an error is about. Returns false if there is none.
     pub(super) fn remove(&mut self, error: &Error) -> bool {
-        self.timelines.iter_mut().any(|own| {
-            let is_kept = |name| !error.is_about(&own.timeline.path(name));
-            let count = own.bases.len() + own.segments.len();
-            own.bases.retain(|base| is_kept(Name::Base(*base)));
-            own.segments.retain(|(s, _)| is_kept(Name::Segment(*s)));
-            own.chains = Chain::find(own.timeline, &own.bases, &own.segments);
-            own.bases.len() + own.segments.len() < count
-        })
+        for catalog in &mut self.timelines {
+            let is_kept = |name| !error.is_about(&catalog.timeline.path(name));
+            let count_before = catalog.bases.len() + catalog.segments.len();
+            catalog.bases.retain(|base| is_kept(Name::Base(*base)));
+            catalog
+                .segments
+                .retain(|(segment, _)| is_kept(Name::Segment(*segment)));
+            catalog.chains = Chain::find(catalog.timeline, &catalog.bases, &catalog.segments);
+            if catalog.bases.len() + catalog.segments.len() < count_before {
+                return true;
+            }
+        }
+        false
     }
 
     /// Returns the highest revision in any object.
@@ -99,8 +103,9 @@ impl TimelineCatalog {
         Ok(Self::of_names(timeline, names))
     }
 
+    /// Builds the catalog of a timeline from the names of its objects and their sizes in bytes.
     pub(crate) fn of_names(timeline: Timeline, names: Vec<(Name, u64)>) -> Self {
-        let marks = names.iter().filter_map(|(name, _)| match name {
+        let oldest_marks = names.iter().filter_map(|(name, _)| match name {
             Name::Oldest(index, is_encrypted) => Some((*index, *is_encrypted)),
             _ => None,
         });
@@ -113,7 +118,7 @@ impl TimelineCatalog {
             segments: Vec::new(),
             notes: Vec::new(),
             size_bytes: 0,
-            oldest: marks.max(),
+            oldest: oldest_marks.max(),
             expired: Vec::new(),
         };
         let oldest = catalog.oldest_index();
@@ -140,23 +145,32 @@ impl TimelineCatalog {
         catalog
     }
 
-    /// Adds the listed bases, and compares their sizes with the notes. A note has only an index and a time, which the bases of two
-    /// branches may share. So a note that fits one base says nothing about another.
+    /// Adds each listed base to `bases`, or to `damaged` if its size differs from the one in its [`Note::Verified`].
+    ///
+    /// A note has only an index and a time, which the bases of two branches may share. So a note that fits one base says nothing
+    /// about another.
     fn add_bases(&mut self, listed: &[(BaseName, u64)]) {
         let moment = |base: &BaseName| (base.end.position.index, base.end.time_ms);
         for &(base, size_bytes) in listed {
-            let fits_another = |bytes: &u64| {
-                let mut twins = listed.iter().filter(|(b, _)| moment(b) == moment(&base));
-                *bytes != size_bytes && twins.any(|(_, twin_bytes)| twin_bytes == bytes)
+            let fits_another_base = |noted_bytes: u64| {
+                noted_bytes != size_bytes
+                    && listed.iter().any(|(other, other_bytes)| {
+                        moment(other) == moment(&base) && *other_bytes == noted_bytes
+                    })
             };
-            let noted = self.verified_sizes(base).filter(|b| !fits_another(b));
-            match noted.min_by_key(|bytes| bytes.abs_diff(size_bytes)) {
-                Some(bytes) if bytes != size_bytes => {
-                    self.damaged.push((base, Fault::of_size(size_bytes, bytes)));
-                }
-                noted => {
+            let closest_noted_bytes = self
+                .verified_sizes(base)
+                .filter(|noted_bytes| !fits_another_base(*noted_bytes))
+                .min_by_key(|noted_bytes| noted_bytes.abs_diff(size_bytes));
+            match closest_noted_bytes {
+                None => self.bases.push(base),
+                Some(noted_bytes) if noted_bytes == size_bytes => {
                     self.bases.push(base);
-                    self.verified.extend(noted.map(|_| base));
+                    self.verified.push(base);
+                }
+                Some(noted_bytes) => {
+                    let fault = Fault::of_size(size_bytes, noted_bytes);
+                    self.damaged.push((base, fault));
                 }
             }
         }
@@ -181,6 +195,7 @@ impl TimelineCatalog {
         self.verified.contains(&base)
     }
 
+    /// Returns the size in bytes from each [`Note::Verified`] that has the index and the time of a base.
     fn verified_sizes(&self, BaseName { end, .. }: BaseName) -> impl Iterator<Item = u64> {
         self.notes.iter().filter_map(move |note| match *note {
             Note::Verified(index, time_ms, bytes)
@@ -215,17 +230,19 @@ impl TimelineCatalog {
         })
     }
 
-    /// Returns the chains without those that another one has as a whole, as after two members have written at once. It may read
-    /// a segment for each.
+    /// Returns the chains, except those that lie entirely within another one. Such chains arise when two members write at once.
+    /// It may read a segment for each chain.
     ///
     /// # Errors
     /// [`Error::Store`].
     pub fn branches(&self, archive: &Archive) -> Result<Vec<&Chain>, Error> {
         let mut kept: Vec<&Chain> = Vec::new();
         for chain in self.chains.iter().rev() {
-            let mut wider = kept.clone();
-            wider.retain(|other| other.start().position.index <= chain.start().position.index);
-            if if_intact(chain.is_continued(archive, &wider))? != Some(true) {
+            let mut covering = kept.clone();
+            covering.retain(|other| other.start().position.index <= chain.start().position.index);
+            // If the segment that would show it is damaged, the chain is kept.
+            let is_contained = if_intact(chain.is_continued(archive, &covering))?.unwrap_or(false);
+            if !is_contained {
                 kept.push(chain);
             }
         }
@@ -236,69 +253,86 @@ impl TimelineCatalog {
     /// Returns an error for each object that the names of others show to be missing or damaged.
     pub fn missing(&self) -> Vec<Error> {
         let oldest = self.oldest_index();
-        let listed = || {
-            self.bases
-                .iter()
-                .chain(self.damaged.iter().map(|(base, _)| base))
-        };
-        let has_base = |index: &u64| listed().any(|b| b.end.position.index == *index);
-        let named = self.bases.iter().map(|base| base.previous).chain([oldest]);
-        let named = named.filter(|index| *index >= oldest.max(1) && !has_base(index));
-        let mut patterns: Vec<_> = named.map(|index| format!("{index:016x}-*")).collect();
+        let damaged = self.damaged.iter().map(|(base, _)| base);
+        let listed = self.bases.iter().chain(damaged);
+        let is_listed = |index: u64| listed.clone().any(|base| base.end.position.index == index);
+        // Each base refers to its predecessor, and the mark to the oldest base. The index 0 stands for none.
+        let referenced = self.bases.iter().map(|base| base.previous).chain([oldest]);
+        let mut patterns = Vec::new();
+        for index in referenced {
+            let must_exist = index > 0 && index >= oldest;
+            if must_exist && !is_listed(index) {
+                patterns.push(format!("{index:016x}-*"));
+            }
+        }
         patterns.sort_unstable();
         patterns.dedup();
-        if listed().next().is_none() && patterns.is_empty() {
+        let has_no_base = self.bases.is_empty() && self.damaged.is_empty();
+        if has_no_base && patterns.is_empty() {
             patterns.push("*".to_owned());
         }
         let dir = self.timeline.dir();
-        let base = |pattern| Error::MissingBase(format!("{dir}/bases/{pattern}"));
+        let missing_bases = patterns
+            .into_iter()
+            .map(|pattern| Error::MissingBase(format!("{dir}/bases/{pattern}")));
         self.damage()
-            .chain(patterns.into_iter().map(base))
+            .chain(missing_bases)
             .chain(self.holes())
             .collect()
     }
 
     /// Returns an error for each range of entries that is neither in a segment nor in a recorded gap.
     pub(crate) fn holes(&self) -> impl Iterator<Item = Error> {
+        // Each range is a pair: the index before its first entry, and the index of its last entry.
         let segments = self.segments.iter();
         let segments = segments.map(|(name, _)| (name.from.index, name.end.position.index));
-        let gaps = self.bases.iter().map(|b| (b.log_end, b.end.position.index));
+        let gaps = self
+            .bases
+            .iter()
+            .map(|base| (base.log_end, base.end.position.index));
         let mut ranges: Vec<_> = segments.chain(gaps).collect();
         ranges.sort_unstable();
-        let mut reached = ranges.first().map_or(0, |(after, _)| *after);
+        let mut covered_index = ranges.first().map_or(0, |(from, _)| *from);
         let timeline = self.timeline;
-        ranges.into_iter().filter_map(move |(after, last)| {
-            let first = reached + 1;
-            reached = reached.max(last);
-            (first <= after).then_some(Error::MissingEntries {
+        ranges.into_iter().filter_map(move |(from, end)| {
+            let first_uncovered = covered_index + 1;
+            covered_index = covered_index.max(end);
+            if first_uncovered > from {
+                return None;
+            }
+            Some(Error::MissingEntries {
                 timeline,
-                first,
-                last: after,
+                first: first_uncovered,
+                last: from,
             })
         })
     }
 
     /// Returns an error if objects reach further than any chain, because one is missing or damaged.
     pub(crate) fn check_end(&self) -> Result<(), Error> {
-        let reached = self.end_index();
-        let mut damage = self.damaged.iter().zip(self.damage());
-        if let Some((_, error)) = damage.find(|((base, _), _)| base.end.position.index > reached) {
-            return Err(error);
+        let end_index = self.end_index();
+        for ((base, _), error) in self.damaged.iter().zip(self.damage()) {
+            if base.end.position.index > end_index {
+                return Err(error);
+            }
         }
-        let is_beyond = |(name, _): &&(SegmentName, u64)| name.end.position.index > reached;
-        match self.segments.iter().find(is_beyond) {
-            Some(_) if self.bases.is_empty() => Err(Error::MissingBase(format!(
-                "{}/bases/*",
-                self.timeline.dir()
-            ))),
-            // Segments that begin earlier are those of a second writer, which have lost their own path.
-            Some((name, _)) if name.from.index > reached => Err(Error::MissingEntries {
+        let mut segments = self.segments.iter().map(|(name, _)| name);
+        let Some(unreached) = segments.find(|name| name.end.position.index > end_index) else {
+            return Ok(());
+        };
+        if self.bases.is_empty() {
+            let pattern = format!("{}/bases/*", self.timeline.dir());
+            return Err(Error::MissingBase(pattern));
+        }
+        // Segments that begin earlier are those of a second writer, which have lost their own path.
+        if unreached.from.index > end_index {
+            return Err(Error::MissingEntries {
                 timeline: self.timeline,
-                first: reached + 1,
-                last: name.from.index,
-            }),
-            _ => Ok(()),
+                first: end_index + 1,
+                last: unreached.from.index,
+            });
         }
+        Ok(())
     }
 
     /// Returns the index at which its last chain ends.
@@ -313,7 +347,7 @@ impl TimelineCatalog {
     }
 }
 
-/// Returns true if nothing from the base at `index` on needs an object.
+/// Returns true if an object lies before the base at `index`, so that no restore from that base or a later one needs it.
 pub(crate) fn is_before(name: &Name, index: u64) -> bool {
     match name {
         Name::Segment(segment) => segment.end.position.index <= index,

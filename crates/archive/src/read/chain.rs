@@ -19,45 +19,30 @@ pub struct Chain {
 }
 
 impl Chain {
-    /// Returns a path to each position from which no segment leads on, ordered by their ends. A fork leaves two paths, and so may two
-    /// writers of one history. The segments are sorted by their first index.
+    /// Returns one chain for each position at which no further segment begins, ordered by their ends. A fork leaves two chains, and
+    /// two writers of one history may do so too. `segments` must be sorted by their first index.
     pub(crate) fn find(
         timeline: Timeline,
         bases: &[BaseName],
         segments: &[(SegmentName, u64)],
     ) -> Vec<Self> {
-        let bases: BTreeMap<_, _> = bases.iter().map(|b| (b.end.position, *b)).collect();
-        let mut leads_to: BTreeMap<Position, &(SegmentName, u64)> = BTreeMap::new();
-        // For each position that is reached, the index at which the path to it begins.
-        let mut starts: BTreeMap<_, _> = bases.keys().map(|at| (*at, at.index)).collect();
-        for segment @ (name, _) in segments {
-            let Some(start) = starts.get(&name.from).copied() else {
-                continue;
-            };
-            // A lower revision at the same position means that the writer has not marked its last entries yet. The marks of another
-            // writer, with which the path may go on, would not date them.
-            let rank = |name: &SegmentName| (name.end.revision, Reverse(starts[&name.from]));
-            let rival = leads_to.get(&name.end.position);
-            if rival.is_none_or(|(rival, _)| rank(rival) <= rank(name)) {
-                leads_to.insert(name.end.position, segment);
-                starts.insert(name.end.position, start);
-            }
-        }
-        let pairs = segments
-            .windows(2)
-            .map(|pair| [pair[0].0.from, pair[1].0.from]);
-        let junctions = BTreeSet::from_iter(pairs.filter(|[a, b]| a == b).map(|[at, _]| at));
-        let walk_back = |mut at: Position| {
+        let bases: BTreeMap<_, _> = bases
+            .iter()
+            .map(|base| (base.end.position, *base))
+            .collect();
+        let Paths { incoming, starts } = Paths::find(&bases, segments);
+        let junctions = junctions(segments);
+        let chain_ending_at = |mut position: Position| {
             let mut chain = Self {
                 timeline,
-                bases: Vec::from_iter(bases.get(&at).copied()),
+                bases: Vec::from_iter(bases.get(&position).copied()),
                 segments: Vec::new(),
                 junctions: junctions.clone(),
             };
-            while let Some(segment) = leads_to.get(&at) {
-                at = segment.0.from;
-                chain.segments.push(**segment);
-                chain.bases.extend(bases.get(&at));
+            while let Some(&(name, size_bytes)) = incoming.get(&position) {
+                position = name.from;
+                chain.segments.push((name, size_bytes));
+                chain.bases.extend(bases.get(&position));
             }
             chain.bases.reverse();
             chain.segments.reverse();
@@ -65,19 +50,18 @@ impl Chain {
         };
         let mut chains = Vec::new();
         let mut ends = BTreeSet::from_iter(starts.keys().copied());
-        for segment @ (name, _) in segments {
+        for &(name, size_bytes) in segments {
             ends.remove(&name.from);
             // A path that joins one with a later start still has the moments before that start.
-            if starts
-                .get(&name.from)
-                .is_some_and(|start| *start < starts[&name.end.position])
+            if let Some(&start) = starts.get(&name.from)
+                && start < starts[&name.end.position]
             {
-                let mut chain = walk_back(name.from);
-                chain.segments.push(*segment);
+                let mut chain = chain_ending_at(name.from);
+                chain.segments.push((name, size_bytes));
                 chains.push(chain);
             }
         }
-        chains.extend(ends.into_iter().map(walk_back));
+        chains.extend(ends.into_iter().map(chain_ending_at));
         chains.sort_by_key(|chain| (chain.end().position.index, chain.end().time_ms));
         chains
     }
@@ -124,19 +108,31 @@ impl Chain {
         if name.end.position.index == position.index {
             return Ok(name.end.position == position);
         }
+        // The position lies inside the segment, so its hash is computed from the entries up to it.
         let entries = archive.read_segment(self.timeline, *name)?.entries;
-        let before = entries.iter().filter(|e| e.entry.index <= position.index);
-        Ok(before.fold(name.from, |at, e| at.after(&e.entry)) == position)
+        let mut computed = name.from;
+        for committed in &entries {
+            if committed.entry.index <= position.index {
+                computed = computed.after(&committed.entry);
+            }
+        }
+        Ok(computed == position)
     }
 
     /// Returns true if this chain begins after another one has ended, as it does after a gap.
     pub(crate) fn follows(&self, earlier: &Self) -> bool {
-        let (start, end) = (self.start(), earlier.end());
+        let start = self.start();
+        let earlier_end = earlier.end();
+        let start_key = (self.timeline, start.position.index, start.time_ms);
+        let earlier_end_key = (
+            earlier.timeline,
+            earlier_end.position.index,
+            earlier_end.time_ms,
+        );
         self.timeline.cluster_id == earlier.timeline.cluster_id
-            && start.time_ms >= end.time_ms
-            && start.revision >= end.revision
-            && (self.timeline, start.position.index, start.time_ms)
-                > (earlier.timeline, end.position.index, end.time_ms)
+            && start.time_ms >= earlier_end.time_ms
+            && start.revision >= earlier_end.revision
+            && start_key > earlier_end_key
     }
 
     /// Leaves out the chains that another one continues.
@@ -160,13 +156,15 @@ impl Chain {
         Ok(kept)
     }
 
-    /// Returns true if one of the `others` passes through its end. A damaged object of another timeline shows nothing.
+    /// Returns true if one of the `others` passes through the end of this chain.
     pub(crate) fn is_continued(&self, archive: &Archive, others: &[&Self]) -> Result<bool, Error> {
         for other in others.iter().rev() {
-            let contains = other.contains(archive, self.end().position);
-            let continues = match other.timeline == self.timeline {
-                true => contains? || other.has_last_base_of(archive, self)?,
-                false => if_intact(contains)? == Some(true),
+            let contains_end = other.contains(archive, self.end().position);
+            let continues = if other.timeline == self.timeline {
+                contains_end? || other.has_last_base_of(archive, self)?
+            } else {
+                // A damaged object of another timeline proves nothing, and is not an error.
+                if_intact(contains_end)?.unwrap_or(false)
             };
             if continues {
                 return Ok(true);
@@ -175,14 +173,16 @@ impl Chain {
         Ok(false)
     }
 
-    /// Returns true if it reaches as far as another chain, and has the digest of that one's last base. That relates a base whose
-    /// writer had no log, and so has given it a random position.
+    /// Returns true if this chain reaches as far as `other`, and has the same digest at the last base of `other`.
+    ///
+    /// This relates a base whose writer had no log, and so gave it a random position. For any other chain it returns false.
     fn has_last_base_of(&self, archive: &Archive, other: &Self) -> Result<bool, Error> {
         let base = other.bases[other.bases.len() - 1];
         let index = base.end.position.index;
         let is_inside = self.start().position.index <= index
             && other.end().position.index <= self.end().position.index;
-        if !is_inside || other.end().anchor != 0 {
+        let has_random_position = other.end().anchor == 0;
+        if !is_inside || !has_random_position {
             return Ok(false);
         }
         let digest = archive.metadata(other.timeline, base)?.digest;
@@ -198,9 +198,58 @@ impl Chain {
             return Ok(None);
         };
         let entries = archive.read_segment(self.timeline, *name)?.entries;
-        let found = entries.iter().find(|found| found.entry.index == index);
-        Ok(found.and_then(|found| found.digest))
+        let committed = entries
+            .iter()
+            .find(|committed| committed.entry.index == index);
+        Ok(committed.and_then(|committed| committed.digest))
     }
+}
+
+/// The best path from a base to each position that segments reach.
+struct Paths {
+    /// For each position, the last segment of its path, with the size in bytes.
+    incoming: BTreeMap<Position, (SegmentName, u64)>,
+    /// For each position, the index of the base at which its path begins.
+    starts: BTreeMap<Position, u64>,
+}
+
+impl Paths {
+    /// Follows the segments, which are sorted by their first index, from the bases.
+    ///
+    /// If several segments end at one position, it takes the one with the highest revision, and then the one whose path begins first.
+    fn find(bases: &BTreeMap<Position, BaseName>, segments: &[(SegmentName, u64)]) -> Self {
+        let mut incoming = BTreeMap::new();
+        let mut starts: BTreeMap<_, _> = bases.keys().map(|base| (*base, base.index)).collect();
+        for &(name, size_bytes) in segments {
+            let Some(&start) = starts.get(&name.from) else {
+                continue;
+            };
+            // A lower revision at the same position means that the writer has not marked its last entries yet. The marks of another
+            // writer, with which the path may go on, would not date them.
+            let rank = |name: &SegmentName| (name.end.revision, Reverse(starts[&name.from]));
+            if let Some((rival, _)) = incoming.get(&name.end.position)
+                && rank(rival) > rank(&name)
+            {
+                continue;
+            }
+            incoming.insert(name.end.position, (name, size_bytes));
+            starts.insert(name.end.position, start);
+        }
+        Self { incoming, starts }
+    }
+}
+
+/// Returns the positions at which several of the sorted segments begin.
+fn junctions(segments: &[(SegmentName, u64)]) -> BTreeSet<Position> {
+    let mut junctions = BTreeSet::new();
+    for pair in segments.windows(2) {
+        if let [(first, _), (second, _)] = pair
+            && first.from == second.from
+        {
+            junctions.insert(first.from);
+        }
+    }
+    junctions
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use super::search::{Goal, Moment};
 use super::time::{Found, mark_at, mark_of};
 use crate::write::FUTURE_MS_MAX;
 use crate::{
-    Archive, Catalog, Chain, Descent, Error, Position, Standing, TimelineCatalog, TimelineId,
+    Archive, Catalog, Chain, Descent, Error, SegmentName, Standing, TimelineCatalog, TimelineId,
     TimelineRelations,
 };
 
@@ -76,22 +76,28 @@ impl Catalog {
         let mut intact = self.clone();
         intact.remove(&first_error);
         let plan = loop {
-            match self.choose(&intact, archive, target, scope) {
+            let error = match self.choose(&intact, archive, target, scope) {
                 Ok(plan) => break plan,
-                Err(error) if intact.remove(&error) => {}
-                Err(error @ (Error::Store(_) | Error::Ambiguous(_))) => return Err(error),
-                Err(_) => return Err(first_error),
+                Err(error) => error,
+            };
+            let has_removed_object = intact.remove(&error);
+            if !has_removed_object {
+                return match error {
+                    Error::Store(_) | Error::Ambiguous(_) => Err(error),
+                    _ => Err(first_error),
+                };
             }
         };
-        // Damage does not move the end of the archive.
-        let is_cut = intact.of(&plan.chain).end_index() < self.of(&plan.chain).end_index();
-        match is_cut && (target == Target::Latest || plan.is_past_end) {
-            true => Err(first_error),
-            false => Ok(plan),
+        // A request for the end of the archive must fail, rather than return an earlier moment because of the damage.
+        let is_shortened = intact.of(&plan.chain).end_index() < self.of(&plan.chain).end_index();
+        let wants_end = target == Target::Latest || plan.is_past_end;
+        if is_shortened && wants_end {
+            return Err(first_error);
         }
+        Ok(plan)
     }
 
-    /// Chooses among the chains of `intact`, which is a part of this catalog.
+    /// Plans the `target` from the chains of `intact`, which is this catalog without the objects that are known to be damaged.
     fn choose(
         &self,
         intact: &Self,
@@ -99,72 +105,54 @@ impl Catalog {
         target: Target,
         scope: Scope,
     ) -> Result<Plan<'_>, Error> {
-        let mut chains = intact.chains_in(scope)?;
-        let is_in_scope =
-            |t: &&TimelineCatalog| chains.iter().any(|chain| chain.timeline == t.timeline);
-        let relations = TimelineRelations::of(self.timelines.iter().filter(is_in_scope));
-        chains.retain(|chain| relations.standing(chain.timeline.id) != Standing::Trial);
-        let newest = newest(archive, &chains, &relations)?;
-        let is_newest = |chain: &Chain| newest.iter().any(|other| std::ptr::eq(*other, chain));
-        let all = chains.clone();
-        chains.retain(|chain| {
-            let (start, end) = (chain.start(), chain.end());
-            match target {
-                Target::Latest => is_newest(chain),
-                Target::Revision(revision) => (start.revision..=end.revision).contains(&revision),
-                Target::Time(ms) => {
-                    start.time_ms <= ms && (ms <= chain.last_mark_ms() || is_newest(chain))
-                }
-            }
-        });
-        let longest = Chain::without_continued(archive, chains.clone())?;
-        let mut chosen = longest.clone();
-        chosen.retain(|earlier| {
-            let continues =
-                |other: &&Chain| relations.continues(other.timeline.id, earlier.timeline.id);
-            !longest.iter().any(continues)
-        });
-        let (chain, mark) = match (&chosen[..], target) {
-            ([], _) => return Err(Error::NotCovered),
-            ([chain], Target::Latest) => (*chain, Some(mark_of(chain.end()))),
-            ([chain], Target::Revision(revision)) => {
-                self.check_no_other_had(chain, &all, revision)?;
-                (*chain, None)
-            }
-            ([only], Target::Time(time_ms)) => {
-                check_no_rival_lost(only, &all, &relations, time_ms)?;
-                let (chain, found) = date(archive, &chains, &longest, time_ms)
-                    .map_err(|error| with_earlier_ends(error, &all, &chains, time_ms))?;
-                // The revision may have changed at any time before a mark from a wrong clock.
-                let next_ms = match found.is_doubtful {
-                    true => Some(chain.last_mark_ms()),
-                    false => found.next_ms,
-                };
-                if next_ms.is_some_and(|ms| self.is_from_wrong_clock(chain, ms, scope)) {
-                    let first = found.mark.revision;
-                    let last = self.highest_revision();
-                    return Err(Error::TimeUnknown { first, last });
-                }
-                (chain, Some(found.mark))
-            }
-            (several, _) => return Err(Error::Ambiguous(selectors(several))),
+        let mut in_scope = intact.chains_in(scope)?;
+        let has_chain_in_scope = |catalog: &&TimelineCatalog| {
+            in_scope
+                .iter()
+                .any(|chain| chain.timeline == catalog.timeline)
         };
+        let relations = TimelineRelations::of(self.timelines.iter().filter(has_chain_in_scope));
+        in_scope.retain(|chain| relations.standing(chain.timeline.id) != Standing::Trial);
+        let newest = newest(archive, &in_scope, &relations)?;
+        let is_newest = |chain: &Chain| newest.iter().any(|other| std::ptr::eq(*other, chain));
+
+        let mut with_target = in_scope.clone();
+        with_target.retain(|chain| has_target(chain, target, is_newest(chain)));
+        let longest = Chain::without_continued(archive, with_target.clone())?;
+        let mut chain = only_latest_timeline(&longest, &relations)?;
+
+        // The entry for a revision is only found during the replay, so it has no mark.
+        let (revision, mark) = match target {
+            Target::Latest => (chain.end().revision, Some(mark_of(chain.end()))),
+            Target::Revision(revision) => {
+                self.check_no_other_had(chain, &in_scope, revision)?;
+                (revision, None)
+            }
+            Target::Time(time_ms) => {
+                check_no_rival_lost(chain, &in_scope, &relations, time_ms)?;
+                let (dated_chain, found) = entry_at_time(archive, &with_target, &longest, time_ms)
+                    .map_err(|error| with_earlier_ends(error, &in_scope, &with_target, time_ms))?;
+                chain = dated_chain;
+                self.check_clock_after(chain, found, scope)?;
+                (found.mark.revision, Some(found.mark))
+            }
+        };
+
         let catalog = self.of(chain);
-        let is_past_end = matches!(target, Target::Time(ms) if ms > chain.last_mark_ms());
-        if let (Target::Time(time_ms), true) = (target, is_past_end) {
-            check_not_outlived(chain, &all, &relations, time_ms)?;
+        let is_past_end = matches!(target, Target::Time(time_ms) if time_ms > chain.last_mark_ms());
+        if is_past_end && let Target::Time(time_ms) = target {
+            check_not_outlived(chain, &in_scope, &relations, time_ms)?;
         }
         if target == Target::Latest || is_past_end {
             self.check_end(catalog, scope)?;
         }
-        let revision = match target {
-            Target::Revision(revision) => revision,
-            _ => mark.map_or(chain.end().revision, |mark| mark.revision),
-        };
         let goal = match mark {
-            Some(mark) => goal_of(archive, chain, &all, mark.index)?,
+            Some(mark) => goal_of(archive, chain, &in_scope, mark.index)?,
             None => Goal {
-                ends: chains.iter().map(|other| other.end().position).collect(),
+                ends: with_target
+                    .iter()
+                    .map(|chain| chain.end().position)
+                    .collect(),
                 moment: Moment::Revision(revision),
             },
         };
@@ -180,28 +168,48 @@ impl Catalog {
         })
     }
 
-    /// Fails if an unrelated cluster has had a revision of a chain too, although its objects for that are gone.
+    /// Fails if the mark that follows `found` is from a wrong clock. The revision may have changed at any time before such a mark.
+    fn check_clock_after(&self, chain: &Chain, found: Found, scope: Scope) -> Result<(), Error> {
+        let next_ms = match found.is_doubtful {
+            true => Some(chain.last_mark_ms()),
+            false => found.next_ms,
+        };
+        if next_ms.is_some_and(|next_ms| self.is_from_wrong_clock(chain, next_ms, scope)) {
+            return Err(Error::TimeUnknown {
+                first: found.mark.revision,
+                last: self.highest_revision(),
+            });
+        }
+        Ok(())
+    }
+
+    /// Fails with [`Error::Ambiguous`] if an unrelated cluster has passed through `revision` too, although its objects for that
+    /// revision are gone.
     fn check_no_other_had(
         &self,
         chain: &Chain,
         all: &[&Chain],
         revision: i64,
     ) -> Result<(), Error> {
-        let has_had = |other: &&Chain| {
-            let is_after_origin = |descent: Descent| descent.origin_revision < revision;
+        for &other in all {
             // A later timeline may be the same cluster, which could not prove that.
             let may_continue = other.timeline.id > chain.timeline.id
                 && other.timeline.cluster_id == chain.timeline.cluster_id
                 && other.start().revision >= chain.end().revision;
-            !may_continue
-                && self.of(other).family() != self.of(chain).family()
-                && self.of(other).descent().is_some_and(is_after_origin)
-                && revision < other.start().revision
-        };
-        match all.iter().copied().find(has_had) {
-            Some(other) => Err(Error::Ambiguous(selectors(&[other, chain]))),
-            None => Ok(()),
+            if may_continue || self.of(other).family() == self.of(chain).family() {
+                continue;
+            }
+            let Some(Descent {
+                origin_revision, ..
+            }) = self.of(other).descent()
+            else {
+                continue;
+            };
+            if origin_revision < revision && revision < other.start().revision {
+                return Err(Error::Ambiguous(selectors(&[other, chain])));
+            }
         }
+        Ok(())
     }
 
     /// Returns the timeline of one of its chains.
@@ -213,32 +221,41 @@ impl Catalog {
         found.expect("the history is from this catalog")
     }
 
-    /// Returns true if a chain has the revisions of a cluster: that has written it, or a shadow that has not found it to differ.
+    /// Returns true if a chain has the revisions of a cluster. Its writer is either that cluster, or a shadow of it that has not
+    /// noted a divergence.
     pub fn is_of(&self, chain: &Chain, cluster_id: u64) -> bool {
-        let own = chain.timeline;
+        if chain.timeline.cluster_id == cluster_id {
+            return true;
+        }
+        if self.of(chain).source_id() != Some(cluster_id) {
+            return false;
+        }
+        // The note of a divergence also applies to the earlier timelines of the shadow.
         let has_parted = |other: &TimelineCatalog| {
-            let is_later =
-                other.timeline.cluster_id == own.cluster_id && other.timeline.id >= own.id;
-            is_later && other.notes.contains(&crate::Note::Parted(cluster_id))
+            other.timeline.cluster_id == chain.timeline.cluster_id
+                && other.timeline.id >= chain.timeline.id
+                && other.notes.contains(&crate::Note::Parted(cluster_id))
         };
-        own.cluster_id == cluster_id
-            || self.of(chain).source_id() == Some(cluster_id)
-                && !self.timelines.iter().any(has_parted)
+        !self.timelines.iter().any(has_parted)
     }
 
     /// Returns true if a time in a chain lies after the present, or after the start of a timeline that has all its writes.
     fn is_from_wrong_clock(&self, chain: &Chain, time_ms: u64, scope: Scope) -> bool {
-        let id = chain.timeline.id;
-        let revision = chain.end().revision;
         let is_child = |other: &&TimelineCatalog| {
-            let parent = other.descent().and_then(|descent| descent.parent);
-            parent.is_some_and(|(parent, reached)| parent == id && reached >= revision)
+            let Some((parent, revision)) = other.descent().and_then(|descent| descent.parent)
+            else {
+                return false;
+            };
+            parent == chain.timeline.id && revision >= chain.end().revision
         };
-        let children = self.timelines.iter().filter(is_child);
-        let starts = children.filter_map(|child| Some(child.chains.first()?.start().time_ms));
-        starts
-            .chain(scope.now_ms)
-            .any(|ms| time_ms > ms.saturating_add(FUTURE_MS_MAX))
+        let child_starts_ms = self
+            .timelines
+            .iter()
+            .filter(is_child)
+            .filter_map(|child| child.chains.first())
+            .map(|first| first.start().time_ms);
+        let mut limits_ms = child_starts_ms.chain(scope.now_ms);
+        limits_ms.any(|limit_ms| time_ms > limit_ms.saturating_add(FUTURE_MS_MAX))
     }
 
     /// Returns the chains in a scope, at least one.
@@ -247,95 +264,128 @@ impl Catalog {
         if let Some(selector) = scope.selector {
             chains.retain(|chain| selector.selects(chain));
         }
-        let has_any = !chains.is_empty();
-        chains.retain(|chain| scope.cluster_id.is_none_or(|id| self.is_of(chain, id)));
-        // A cluster that was founded again with the same flags has the same id.
-        let latest = chains
-            .iter()
-            .max_by_key(|chain| chain.end().time_ms)
-            .map(|chain| self.of(chain));
-        if let Some(family) = latest
-            .filter(|_| scope.cluster_id.is_some())
-            .map(TimelineCatalog::family)
-        {
-            let is_recorded = self
-                .timelines
-                .iter()
-                .any(|t| t.timeline.id == family && t.descent().is_some());
-            chains.retain(|chain| {
-                self.of(chain).family() == family
-                    || !is_recorded && self.of(chain).descent().is_none()
-            });
+        let selector_has_match = !chains.is_empty();
+        if let Some(cluster_id) = scope.cluster_id {
+            chains.retain(|chain| self.is_of(chain, cluster_id));
+            // A cluster that was bootstrapped again with the same flags has the same id.
+            self.retain_latest_family(&mut chains);
         }
         if !chains.is_empty() {
             return Ok(chains);
         }
-        Err(match scope.selector {
-            _ if has_any => Error::NotCovered,
-            Some(selector) => Error::NoTimeline(selector.timeline),
-            None => self
-                .timelines
-                .iter()
-                .flat_map(|t| t.missing())
-                .next()
-                .unwrap_or(Error::Empty),
-        })
+        if selector_has_match {
+            return Err(Error::NotCovered);
+        }
+        if let Some(selector) = scope.selector {
+            return Err(Error::NoTimeline(selector.timeline));
+        }
+        let mut missing = self.timelines.iter().flat_map(TimelineCatalog::missing);
+        Err(missing.next().unwrap_or(Error::Empty))
     }
 
-    /// Fails if entries after the end of a timeline are missing: in it, or in one that may have followed it unless it was named.
-    fn check_end(&self, own: &TimelineCatalog, scope: Scope) -> Result<(), Error> {
-        let may_follow = |other: &TimelineCatalog| {
-            let id = other.timeline.id;
-            let is_kin = other.timeline.cluster_id == own.timeline.cluster_id
-                || other.family() == own.family();
-            let end = own.end_index();
-            let is_covered = own.covers(id).is_some()
-                && other
-                    .segments
-                    .iter()
-                    .all(|(name, _)| name.end.position.index <= end);
-            is_kin
-                && id > own.timeline.id
-                && !own.has_seen(id)
-                && !is_covered
-                && scope.selector.is_none()
+    /// Keeps only the chains in the family of the one that ends latest.
+    fn retain_latest_family(&self, chains: &mut Vec<&Chain>) {
+        let Some(latest) = chains.iter().max_by_key(|chain| chain.end().time_ms) else {
+            return;
         };
-        let counts = |other: &&TimelineCatalog| other.timeline == own.timeline || may_follow(other);
-        let mut timelines = self.timelines.iter().filter(counts);
-        timelines.try_for_each(TimelineCatalog::check_end)
+        let family = self.of(latest).family();
+        let is_family_recorded = self
+            .timelines
+            .iter()
+            .any(|catalog| catalog.timeline.id == family && catalog.descent().is_some());
+        chains.retain(|chain| {
+            let catalog = self.of(chain);
+            // Earlier releases noted no descent, so all their timelines may belong to a family that began in one of them.
+            let may_be_related = !is_family_recorded && catalog.descent().is_none();
+            catalog.family() == family || may_be_related
+        });
+    }
+
+    /// Fails if entries after the end of the `chosen` timeline are missing. Unless the scope names that timeline, it also checks
+    /// the ones that may have followed it.
+    fn check_end(&self, chosen: &TimelineCatalog, scope: Scope) -> Result<(), Error> {
+        for catalog in &self.timelines {
+            let is_chosen = catalog.timeline == chosen.timeline;
+            if is_chosen || (scope.selector.is_none() && may_follow(catalog, chosen)) {
+                catalog.check_end()?;
+            }
+        }
+        Ok(())
     }
 }
 
-/// Returns the chains that nothing comes after.
+/// Returns true if `later` is a related timeline that may have entries after the end of `earlier`.
+fn may_follow(later: &TimelineCatalog, earlier: &TimelineCatalog) -> bool {
+    let later_id = later.timeline.id;
+    let is_related = later.timeline.cluster_id == earlier.timeline.cluster_id
+        || later.family() == earlier.family();
+    let end_index = earlier.end_index();
+    let ends_within = |(name, _): &(SegmentName, u64)| name.end.position.index <= end_index;
+    let is_covered = earlier.covers(later_id).is_some() && later.segments.iter().all(ends_within);
+    is_related && later_id > earlier.timeline.id && !earlier.has_seen(later_id) && !is_covered
+}
+
+/// Returns true if the target lies in a chain. A newest chain also has all times after its end.
+fn has_target(chain: &Chain, target: Target, is_newest: bool) -> bool {
+    match target {
+        Target::Latest => is_newest,
+        Target::Revision(revision) => {
+            (chain.start().revision..=chain.end().revision).contains(&revision)
+        }
+        Target::Time(time_ms) => {
+            chain.start().time_ms <= time_ms && (time_ms <= chain.last_mark_ms() || is_newest)
+        }
+    }
+}
+
+/// Returns the only one of `chains` whose timeline is not continued by that of another one. Fails if there are none or several.
+fn only_latest_timeline<'a>(
+    chains: &[&'a Chain],
+    relations: &TimelineRelations<'_>,
+) -> Result<&'a Chain, Error> {
+    let mut latest = chains.to_vec();
+    latest.retain(|earlier| {
+        let continues =
+            |later: &&Chain| relations.continues(later.timeline.id, earlier.timeline.id);
+        !chains.iter().any(continues)
+    });
+    match latest.as_slice() {
+        [] => Err(Error::NotCovered),
+        [chain] => Ok(chain),
+        several => Err(Error::Ambiguous(selectors(several))),
+    }
+}
+
+/// Returns the chains that no other chain follows, continues or replaces.
 fn newest<'a>(
     archive: &Archive,
     chains: &[&'a Chain],
     relations: &TimelineRelations<'_>,
 ) -> Result<Vec<&'a Chain>, Error> {
-    let mut last = chains.to_vec();
-    last.retain(|chain| {
-        let is_followed = |other: &&Chain| other.timeline == chain.timeline && other.follows(chain);
-        !chains.iter().any(is_followed)
+    let mut last_in_timeline = chains.to_vec();
+    last_in_timeline.retain(|chain| {
+        let follows = |other: &&Chain| other.timeline == chain.timeline && other.follows(chain);
+        !chains.iter().any(follows)
     });
-    let unfollowed = last.clone();
-    last.retain(|chain| relations.standing(chain.timeline.id) == Standing::Newest);
+    let mut unreplaced = last_in_timeline.clone();
+    unreplaced.retain(|chain| relations.standing(chain.timeline.id) == Standing::Newest);
     let mut newest = Vec::new();
-    for chain in Chain::without_continued(archive, last)? {
+    for chain in Chain::without_continued(archive, unreplaced)? {
         let mut longer = chains.to_vec();
         longer.retain(|other| other.end().position.index > chain.end().position.index);
         if !chain.is_continued(archive, &longer)? {
             newest.push(chain);
         }
     }
-    match newest.is_empty() {
+    if newest.is_empty() {
         // After lost notes, timelines may replace each other in a circle.
-        true => Chain::without_continued(archive, unfollowed),
-        false => Ok(newest),
+        return Chain::without_continued(archive, last_in_timeline);
     }
+    Ok(newest)
 }
 
-/// Fails if a time lies in a gap of another timeline, and neither of the two has replaced the other. The clients of that time may
-/// have used it.
+/// Fails with [`Error::Ambiguous`] if a time lies in a gap of another timeline, and neither of the two has been replaced. The clients
+/// of that time may have used the other timeline.
 fn check_no_rival_lost(
     chain: &Chain,
     all: &[&Chain],
@@ -343,35 +393,39 @@ fn check_no_rival_lost(
     time_ms: u64,
 ) -> Result<(), Error> {
     let is_newest = |chain: &Chain| relations.standing(chain.timeline.id) == Standing::Newest;
-    let ends_gap = |later: &&&Chain| {
-        let begins = |earlier: &&Chain| {
-            earlier.timeline == later.timeline && earlier.start().time_ms <= time_ms
-        };
-        later.timeline != chain.timeline
-            && is_newest(later)
-            && later.start().time_ms > time_ms
-            && all.iter().any(begins)
-    };
-    match all.iter().find(ends_gap).filter(|_| is_newest(chain)) {
-        Some(rival) => Err(Error::Ambiguous(selectors(&[rival, chain]))),
-        None => Ok(()),
+    if !is_newest(chain) {
+        return Ok(());
     }
+    for &rival in all {
+        if rival.timeline == chain.timeline || !is_newest(rival) {
+            continue;
+        }
+        // The rival's timeline has a gap if one of its chains begins after the time, and another one had begun by then.
+        let begins_later = rival.start().time_ms > time_ms;
+        let had_begun =
+            |other: &&Chain| other.timeline == rival.timeline && other.start().time_ms <= time_ms;
+        if begins_later && all.iter().any(had_begun) {
+            return Err(Error::Ambiguous(selectors(&[rival, chain])));
+        }
+    }
+    Ok(())
 }
 
-/// Fails if another timeline has gone on between the end of a chain and a later time. The clients of that time may have used it.
+/// Fails with [`Error::Ambiguous`] if another timeline was still written between the end of a chain and the later `time_ms`. The
+/// clients of that time may have used the other timeline.
 fn check_not_outlived(
     chain: &Chain,
     all: &[&Chain],
     relations: &TimelineRelations<'_>,
     time_ms: u64,
 ) -> Result<(), Error> {
-    let own = chain.timeline.id;
+    let id = chain.timeline.id;
     let outlives = |other: &&Chain| {
-        let id = other.timeline.id;
-        let is_earlier =
-            relations.continues(own, id) || relations.standing(id) == Standing::Replaced(own);
-        id != own
-            && !is_earlier
+        let other_id = other.timeline.id;
+        let is_predecessor = relations.continues(id, other_id)
+            || relations.standing(other_id) == Standing::Replaced(id);
+        other_id != id
+            && !is_predecessor
             && other.start().time_ms <= time_ms
             && other.last_mark_ms() > chain.last_mark_ms()
     };
@@ -386,10 +440,10 @@ fn check_not_outlived(
 /// Returns the goal of an entry in a chain. Any of the `others` that continues the chain, or is continued by it, may have the entry.
 fn goal_of(archive: &Archive, chain: &Chain, others: &[&Chain], index: u64) -> Result<Goal, Error> {
     let mut ends = BTreeSet::new();
-    for other in others
-        .iter()
-        .filter(|other| other.end().position.index >= index)
-    {
+    for &other in others {
+        if other.end().position.index < index {
+            continue;
+        }
         if other.is_continued(archive, &[chain])? || chain.is_continued(archive, &[other])? {
             ends.insert(other.end().position);
         }
@@ -398,87 +452,88 @@ fn goal_of(archive: &Archive, chain: &Chain, others: &[&Chain], index: u64) -> R
     Ok(Goal { ends, moment })
 }
 
-/// Returns the entry for a time, from `chains` of one cluster that all have that time. No other one continues the `longest`.
+/// Returns the entry for a time, and the chain that has it. All `chains` are of one cluster and have that time. `longest` are those
+/// among them that no other one continues.
 ///
 /// Two writers of one timeline have marked the same entries, and the earlier mark is nearer to the truth. Timelines that follow each
 /// other overlap only if a clock was wrong, so they must agree.
-fn date<'a>(
+fn entry_at_time<'a>(
     archive: &Archive,
     chains: &[&'a Chain],
     longest: &[&Chain],
     time_ms: u64,
 ) -> Result<(&'a Chain, Found), Error> {
     let mut answers = Vec::new();
-    let mut unknown = None;
+    // The lowest and the highest possible revision in the chains that cannot resolve the time.
+    let mut unknown_range = None;
     for chain in chains {
         match mark_at(archive, chain, time_ms) {
             Ok(found) => answers.push((*chain, found)),
             Err(Error::TimeUnknown { first, last }) => {
-                let (lowest, highest) = unknown.unwrap_or((first, last));
-                unknown = Some((lowest.min(first), highest.max(last)));
+                let (lowest, highest) = unknown_range.unwrap_or((first, last));
+                unknown_range = Some((lowest.min(first), highest.max(last)));
             }
             Err(error) => return Err(error),
         }
     }
-    let lowest = answers
-        .iter()
-        .map(|(_, found)| found.mark.revision)
-        .min()
-        .unwrap_or(i64::MAX);
-    if unknown.is_some() || answers.iter().any(|(_, found)| !found.is_doubtful) {
+    let revisions = answers.iter().map(|(_, found)| found.mark.revision);
+    let lowest_revision = revisions.min().unwrap_or(i64::MAX);
+    // Doubtful answers count only if all chains have given one.
+    let are_all_doubtful =
+        unknown_range.is_none() && answers.iter().all(|(_, found)| found.is_doubtful);
+    if !are_all_doubtful {
         answers.retain(|(_, found)| !found.is_doubtful);
     }
     let latest = answers
         .iter()
         .max_by_key(|(_, found)| (found.mark.revision, found.mark.index));
-    let (chain, found) =
-        latest.ok_or(
-            unknown.map_or(Error::NotCovered, |(first, last)| Error::TimeUnknown {
-                first: first.min(lowest),
+    let Some(&(chain, found)) = latest else {
+        return Err(match unknown_range {
+            Some((first, last)) => Error::TimeUnknown {
+                first: first.min(lowest_revision),
                 last,
-            }),
-        )?;
-    match longest.len() > 1
-        && answers
-            .iter()
-            .any(|(_, f)| f.mark.revision != found.mark.revision)
-    {
-        true => Err(Error::Ambiguous(selectors(longest))),
-        false => Ok((chain, *found)),
+            },
+            None => Error::NotCovered,
+        });
+    };
+    let do_all_agree = answers
+        .iter()
+        .all(|(_, other)| other.mark.revision == found.mark.revision);
+    if longest.len() > 1 && !do_all_agree {
+        return Err(Error::Ambiguous(selectors(longest)));
     }
+    Ok((chain, found))
 }
 
-/// Extends the revisions of a refused time back to the end of each timeline that has ended before it, but after one of the `dated`
-/// chains has begun. The clock of that one may have been behind.
+/// Widens the revisions in an [`Error::TimeUnknown`], and returns any other error unchanged.
+///
+/// The range is extended back to the end of each chain that ended by `time_ms`, but after one of the `dated` chains began in a later
+/// timeline. The clock of that later timeline may have been behind.
 fn with_earlier_ends(error: Error, all: &[&Chain], dated: &[&Chain], time_ms: u64) -> Error {
-    let Error::TimeUnknown { first, last } = error else {
+    let Error::TimeUnknown { mut first, last } = error else {
         return error;
     };
-    let is_overlapped = |ended: &&&Chain| {
-        let end_ms = ended.last_mark_ms();
+    for earlier in all {
+        let end_ms = earlier.last_mark_ms();
         let overlaps =
-            |chain: &&Chain| chain.timeline > ended.timeline && chain.start().time_ms < end_ms;
-        end_ms <= time_ms && dated.iter().any(overlaps)
-    };
-    let ends = all
-        .iter()
-        .filter(is_overlapped)
-        .map(|chain| chain.end().revision);
-    Error::TimeUnknown {
-        first: ends.fold(first, i64::min),
-        last,
+            |later: &&Chain| later.timeline > earlier.timeline && later.start().time_ms < end_ms;
+        if end_ms <= time_ms && dated.iter().any(overlaps) {
+            first = first.min(earlier.end().revision);
+        }
     }
+    Error::TimeUnknown { first, last }
 }
 
 /// Returns the shortest selector of each chain.
 pub fn selectors(chains: &[&Chain]) -> Vec<String> {
     let selector = |chain: &&Chain| {
-        let same = chains
+        let in_timeline = chains
             .iter()
             .filter(|other| other.timeline == chain.timeline);
+        let needs_branch = in_timeline.count() > 1;
         let selector = Selector {
             timeline: chain.timeline.id,
-            branch: (same.count() > 1).then_some(chain.end().position.hash),
+            branch: needs_branch.then_some(chain.end().position.hash),
         };
         selector.to_string()
     };
@@ -486,11 +541,19 @@ pub fn selectors(chains: &[&Chain]) -> Vec<String> {
 }
 
 impl Selector {
+    /// Returns true if a chain is in the named timeline and, if a branch is named, has an object that ends with that hash.
     fn selects(&self, chain: &Chain) -> bool {
-        let segments = chain.segments.iter().map(|(name, _)| name.end.position);
-        let mut ends = segments.chain(chain.bases.iter().map(|base| base.end.position));
-        let has = |branch| ends.any(|Position { hash, .. }| hash == branch);
-        chain.timeline.id == self.timeline && self.branch.is_none_or(has)
+        if chain.timeline.id != self.timeline {
+            return false;
+        }
+        let Some(branch) = self.branch else {
+            return true;
+        };
+        let segment_ends = chain.segments.iter().map(|(name, _)| name.end);
+        let base_ends = chain.bases.iter().map(|base| base.end);
+        segment_ends
+            .chain(base_ends)
+            .any(|end| end.position.hash == branch)
     }
 }
 
@@ -507,11 +570,15 @@ impl FromStr for Selector {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
-        let (timeline, branch) = text.split_once('@').unzip();
-        let branch = branch.map(|branch| u64::from_str_radix(branch, 16));
+        let Some((timeline, branch)) = text.split_once('@') else {
+            return Ok(Self {
+                timeline: text.parse()?,
+                branch: None,
+            });
+        };
         Ok(Self {
-            timeline: timeline.unwrap_or(text).parse()?,
-            branch: branch.transpose().map_err(drop)?,
+            timeline: timeline.parse()?,
+            branch: Some(u64::from_str_radix(branch, 16).map_err(drop)?),
         })
     }
 }

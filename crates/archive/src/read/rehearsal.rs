@@ -70,29 +70,22 @@ impl Rehearsal {
             return Err(error);
         }
         let revision = self.expected.revision;
-        let asked = if replay.revision() == revision {
+        // For `HashKV`, revision 0 means the current revision.
+        let hash_revision = if replay.revision() == revision {
             0
         } else {
             revision
         };
-        let is_comparable =
-            |found: &HashKv| found.compact_revision <= self.expected.compact_revision;
-        match replay
-            .stores()
-            .kv
-            .reader()
-            .hash_kv(asked)
-            .ok()
-            .filter(is_comparable)
-        {
+        let restored_hash = replay.stores().kv.reader().hash_kv(hash_revision).ok();
+        let comparable_hash = restored_hash
+            .filter(|restored| restored.compact_revision <= self.expected.compact_revision);
+        match comparable_hash {
             None if replay.revision() >= revision => Ok(None),
-            Some(found) if found.hash == self.expected.hash => Ok(Some(revision)),
+            Some(restored) if restored.hash == self.expected.hash => Ok(Some(revision)),
             _ => {
                 if self.accuses {
-                    archive.put_note(
-                        timeline,
-                        Note::Suspect(base.end.position.index, base.end.time_ms),
-                    )?;
+                    let note = Note::Suspect(base.end.position.index, base.end.time_ms);
+                    archive.put_note(timeline, note)?;
                 }
                 Err(Fault::NotTheClusters(revision).of(&timeline.path(Name::Base(base))))
             }

@@ -41,6 +41,7 @@ pub struct TimelineRelations<'a> {
     lines: Vec<Line<'a>>,
 }
 
+/// A timeline that has at least one chain, with the first and the last of them.
 #[derive(Clone, Copy)]
 struct Line<'a> {
     catalog: &'a TimelineCatalog,
@@ -112,10 +113,13 @@ impl<'a> TimelineRelations<'a> {
         let all = Vec::from_iter(timelines.into_iter().filter_map(line));
         let mut lines = all.clone();
         for line in &mut lines {
-            let is_founded = line.descent.is_some_and(|d| d.origin_revision == 1);
+            let began_empty = line
+                .descent
+                .is_some_and(|descent| descent.origin_revision == 1);
             let is_outlived = all.iter().any(|older| older.has_outlived(line));
-            line.is_trial = !line.has_changed() && (is_founded || is_outlived);
+            line.is_trial = !line.has_changed() && (began_empty || is_outlived);
         }
+        // One timeline must remain to restore from.
         if lines.iter().all(|line| line.is_trial)
             && let Some(newest) = lines.iter_mut().max_by_key(|line| line.id)
         {
@@ -139,13 +143,25 @@ impl<'a> TimelineRelations<'a> {
         let takes_over = |line: &Line<'_>, other: &Line<'_>| {
             line.has_all_of(other) && !other.catalog.has_seen(line.id)
         };
-        let parent = |line: &&Line<'a>| {
-            let parent = self.line(line.descent?.parent?.0)?;
-            (parent.id < line.id && takes_over(line, parent)).then_some(parent)
+        let Some(earlier) = self.line(earlier).filter(|line| line.id != later) else {
+            return false;
         };
-        let mut ancestors = std::iter::successors(self.line(later), parent);
-        let earlier = self.line(earlier).filter(|earlier| earlier.id != later);
-        earlier.is_some_and(|earlier| ancestors.any(|line| takes_over(line, earlier)))
+        let Some(mut line) = self.line(later) else {
+            return false;
+        };
+        // Walk up the ancestors, as long as each has taken over all writes of its parent.
+        while !takes_over(line, earlier) {
+            match self.parent_of(line) {
+                Some(parent) if parent.id < line.id && takes_over(line, parent) => line = parent,
+                _ => return false,
+            }
+        }
+        true
+    }
+
+    fn parent_of(&self, line: &Line<'_>) -> Option<&Line<'a>> {
+        let (parent_id, _) = line.descent?.parent?;
+        self.line(parent_id)
     }
 
     fn line(&self, id: TimelineId) -> Option<&Line<'a>> {
@@ -159,18 +175,30 @@ impl Line<'_> {
             .is_none_or(|descent| self.last.end().revision > descent.origin_revision)
     }
 
+    /// Returns true if this timeline has all writes of `other`. Of two timelines with the same writes, only the younger one does.
     fn has_all_of(&self, other: &Self) -> bool {
-        let parent = self.descent.and_then(|descent| descent.parent);
-        let has_all = |(id, revision)| id == other.id && other.last.end().revision <= revision;
-        let own = self.last.end().position.index;
-        let its = other.last.end().position.index;
-        let covers = self.catalog.covers(other.id) >= Some(its) && its <= own;
-        let is_covered = other.catalog.covers(self.id) >= Some(own) && own <= its;
-        match (covers, is_covered) {
-            (true, true) => other.id < self.id,
-            (false, false) => other.id < self.id && parent.is_some_and(has_all),
-            _ => covers,
+        let is_younger = self.id > other.id;
+        if self.covers_to_end(other) {
+            return is_younger || !other.covers_to_end(self);
         }
+        if other.covers_to_end(self) {
+            return false;
+        }
+        // Without such notes, only the descent can show it.
+        let Some((parent_id, revision)) = self.descent.and_then(|descent| descent.parent) else {
+            return false;
+        };
+        is_younger && parent_id == other.id && other.last.end().revision <= revision
+    }
+
+    /// Returns true if a note shows that this timeline has the history of `other` up to its end, and this one reaches as far.
+    fn covers_to_end(&self, other: &Self) -> bool {
+        let other_end_index = other.last.end().position.index;
+        let is_noted = self
+            .catalog
+            .covers(other.id)
+            .is_some_and(|index| index >= other_end_index);
+        is_noted && other_end_index <= self.last.end().position.index
     }
 
     fn is_kin(&self, other: &Self) -> bool {
@@ -179,12 +207,16 @@ impl Line<'_> {
 
     /// Returns true if it has run after a later timeline of its family began.
     fn has_outlived(&self, later: &Self) -> bool {
+        if self.id >= later.id || !self.is_kin(later) {
+            return false;
+        }
+        if self.catalog.has_seen(later.id) {
+            return true;
+        }
         // A writer that is stopped looks at the timelines first, so no clocks need to be compared then.
-        let has_written =
+        let has_written_since =
             !self.catalog.is_stopped() && self.last.end().time_ms > later.first.start().time_ms;
-        self.id < later.id
-            && self.is_kin(later)
-            && (self.catalog.has_seen(later.id) || has_written && !later.has_all_of(self))
+        has_written_since && !later.has_all_of(self)
     }
 
     /// Returns true if this timeline has taken the place of another one, by the table in the header of this module.

@@ -63,7 +63,10 @@ pub struct Replay {
 }
 
 /// Removes a file when it is dropped.
-struct TempFile(Arc<dyn Disk>, PathBuf);
+struct TempFile {
+    disk: Arc<dyn Disk>,
+    path: PathBuf,
+}
 
 impl Replay {
     /// Builds the state of a plan.
@@ -119,8 +122,10 @@ impl Replay {
         self.applier.apply_request(&request).map(drop)
     }
 
-    /// Writes the state as etcd's snapshot file, and returns the revision of the file. With `bump`, that is so much above
-    /// the given revision and the state's own, and all history is marked as compacted.
+    /// Writes the state as etcd's snapshot file, and returns the revision of the file.
+    ///
+    /// `bump` is a revision and an amount. With it, the file's revision is the higher of that revision and the state's own, plus the
+    /// amount, and all history is marked as compacted.
     ///
     /// # Errors
     /// [`Error::Local`], [`Error::Image`].
@@ -143,7 +148,7 @@ impl Replay {
             txn.commit(applied.digest);
         }
         let revision = match bump {
-            Some((above, bump)) => bump_revision(backend, above.max(self.revision()), bump)?,
+            Some((floor, amount)) => bump_revision(backend, floor.max(self.revision()), amount)?,
             None => self.revision(),
         };
         let mut image = BboltEncoder::open(backend.read().map_err(ImageError::from)?)?;
@@ -179,7 +184,7 @@ impl Replay {
         }
     }
 
-    /// Loads a base.
+    /// Downloads a base, and imports it into a temporary database.
     pub(crate) fn load(
         archive: &Archive,
         base: Start,
@@ -187,19 +192,24 @@ impl Replay {
     ) -> Result<Self, Error> {
         let index = base.name.end.position.index;
         let path = base.path();
-        let temp_file = |suffix| {
-            let path = options
+        let temp_file = |suffix| TempFile {
+            disk: Arc::clone(options.disk),
+            path: options
                 .dir
-                .join(format!("{}.{suffix}", Name::Base(base.name)));
-            TempFile(Arc::clone(options.disk), path)
+                .join(format!("{}.{suffix}", Name::Base(base.name))),
         };
         let image_file = temp_file("snap");
-        let file = temp_file("db");
-        let metadata = download(archive, base, &image_file.1, options)?;
+        let database_file = temp_file("db");
+        let metadata = download(archive, base, &image_file.path, options)?;
         (options.on_progress)(Stage::Load);
         let damaged = |why: &dyn std::error::Error| Fault::Changed(why.to_string()).of(&path);
-        let image = ImageReader::open(&**options.disk, &image_file.1).map_err(|e| damaged(&e))?;
-        let backend = Backend::open(Arc::clone(options.disk), &file.1, Default::default());
+        let image =
+            ImageReader::open(&**options.disk, &image_file.path).map_err(|e| damaged(&e))?;
+        let backend = Backend::open(
+            Arc::clone(options.disk),
+            &database_file.path,
+            Default::default(),
+        );
         let backend = backend.map_err(ImageError::from)?;
         let applied = Applied {
             index,
@@ -210,7 +220,9 @@ impl Replay {
             applied: Some(applied),
             ..Import::default()
         };
-        match import_image_through(&image, &backend, import, &mut { options }) {
+        // As a pipeline, the options interrupt the import when the caller gives up.
+        let mut pipeline = options;
+        match import_image_through(&image, &backend, import, &mut pipeline) {
             Err(_) if !(options.goes_on)() => return Err(Error::GivenUp),
             Ok(info) if info.consistent_index == index => {}
             Ok(_) => return Err(Fault::changed("its index does not match its name").of(&path)),
@@ -224,7 +236,7 @@ impl Replay {
             skipped: Vec::new(),
             base,
             source: None,
-            _file: file,
+            _file: database_file,
         })
     }
 
@@ -237,10 +249,11 @@ impl Replay {
         options: ReplayOptions<'_>,
     ) -> Result<(), Error> {
         let is_applied = |edge: &Edge| edge.name.end.position.index <= self.index();
-        let mut rest = &route.segments[route.segments.partition_point(is_applied)..];
-        while !rest.is_empty() {
-            let batch = first_segments(rest.iter().take(PREFETCH_SEGMENTS_MAX));
-            rest = &rest[batch.len()..];
+        let applied_count = route.segments.partition_point(is_applied);
+        let mut remaining = &route.segments[applied_count..];
+        while !remaining.is_empty() {
+            let batch = first_segments(remaining.iter().take(PREFETCH_SEGMENTS_MAX));
+            remaining = &remaining[batch.len()..];
             for (edge, segment) in batch.iter().zip(archive.read_segments(&batch)) {
                 let mut entries = segment?.entries;
                 entries.retain(|committed| committed.entry.index > self.index());
@@ -261,17 +274,23 @@ impl Replay {
         Ok(())
     }
 
+    /// Applies entries in batches, until they run out or the moment is reached.
     fn apply(&mut self, mut entries: &[CommittedEntry], moment: Moment) -> Result<(), ApplyError> {
         loop {
-            let count = self.entries_left(moment).min(BATCH_ENTRIES_MAX);
-            match entries.split_off(..count.min(entries.len())) {
-                None | Some([]) => return Ok(()),
-                Some(batch) => self.applier.apply(0, batch)?,
+            let count = self
+                .entries_left(moment)
+                .min(BATCH_ENTRIES_MAX)
+                .min(entries.len());
+            if count == 0 {
+                return Ok(());
             }
+            let (batch, remaining) = entries.split_at(count);
+            self.applier.apply(0, batch)?;
+            entries = remaining;
         }
     }
 
-    /// Returns the number of entries that cannot pass a moment. Each creates at most one revision.
+    /// Returns how many more entries can be applied without passing a moment. An entry creates at most one revision.
     fn entries_left(&self, moment: Moment) -> usize {
         let count = match moment {
             Moment::Index(index) => index.saturating_sub(self.index()),
@@ -336,6 +355,6 @@ fn download(
 impl Drop for TempFile {
     fn drop(&mut self) {
         // The caller removes the directory anyway.
-        let _ = self.0.remove_file(&self.1);
+        let _ = self.disk.remove_file(&self.path);
     }
 }

@@ -53,27 +53,26 @@ impl Plan<'_> {
         mut attempt: impl FnMut(&Route) -> Result<T, Error>,
     ) -> Result<(T, Vec<Error>), Error> {
         let mut search = Search::new(self.timelines, self.chain.timeline);
-        let mut best = None;
-        let found = search.run(&self.goal, |route| {
+        // Index and salvage mark of the first base whose metadata is read, which is the best one.
+        let mut best_base = None;
+        let result = search.run(&self.goal, |route| {
             let base = route.base;
             if base.is_suspect && refuses_suspects {
                 return Err(Fault::Suspect.of(&base.path()));
             }
             let index = base.name.end.position.index;
             let salvage_mark = archive.metadata(base.timeline, base.name)?.salvage_mark;
-            let (best_index, best_mark) = *best.get_or_insert((index, salvage_mark));
-            if index <= best_index && salvage_mark != best_mark {
+            let (best_index, best_mark) = *best_base.get_or_insert((index, salvage_mark));
+            let predates_salvage = index <= best_index && salvage_mark != best_mark;
+            if predates_salvage {
                 return Err(Fault::BeforeSalvage.of(&base.path()));
             }
             attempt(route)
         })?;
-        match found {
-            Some(result) => Ok((result, search.skipped)),
-            None => Err(search
-                .skipped
-                .into_iter()
-                .next()
-                .unwrap_or(Error::NotCovered)),
-        }
+        let Some(result) = result else {
+            let first_error = search.skipped.into_iter().next();
+            return Err(first_error.unwrap_or(Error::NotCovered));
+        };
+        Ok((result, search.skipped))
     }
 }

@@ -81,7 +81,8 @@ impl Search {
         }
     }
 
-    /// Calls `attempt` with one route after another, until no object of one fails. Returns `None` if no route is left.
+    /// Calls `attempt` with the best route. If an object of the route fails, it excludes that object and tries the next best route.
+    /// Returns `None` if no route is left.
     pub(crate) fn run<T>(
         &mut self,
         goal: &Goal,
@@ -107,7 +108,8 @@ impl Search {
 
     /// Returns the route from the best base that reaches the goal.
     fn route(&self, goal: &Goal) -> Option<Route> {
-        // The name of a failed segment still proves that its positions belong to the history.
+        // Walk back from the goal. `in_history` collects the positions of its history, which even the name of a failed segment
+        // proves. `onward` maps a position to the usable segment that leads from there toward the goal.
         let mut in_history = goal.ends.clone();
         let mut onward = BTreeMap::new();
         for edge in self.segments.iter().rev() {
@@ -116,11 +118,13 @@ impl Search {
                 continue;
             }
             in_history.insert(from);
-            let leads_on = goal.moment.compare(end).is_ge() || onward.contains_key(&end.position);
-            if leads_on && !edge.has_failed {
+            let ends_at_or_after_goal = goal.moment.compare(end).is_ge();
+            let leads_to_goal = ends_at_or_after_goal || onward.contains_key(&end.position);
+            if leads_to_goal && !edge.has_failed {
                 onward.insert(from, *edge);
             }
         }
+        // A base before the goal needs segments that lead there. A base at the goal only has to be in its history.
         let reaches_goal = |base: &&Start| match goal.moment.compare(base.name.end) {
             Ordering::Less => onward.contains_key(&base.name.end.position),
             Ordering::Equal => in_history.contains(&base.name.end.position),
@@ -138,7 +142,7 @@ impl Search {
         Some(Route { base, segments })
     }
 
-    /// Returns the place of a base in the order in which they are tried.
+    /// Returns the sort key of a base. The base with the lowest key is tried first.
     fn rank(&self, base: &Start, moment: Moment) -> impl Ord + use<> {
         let end = base.name.end;
         // A base of the requested revision may have later entries, which have changed leases or users.

@@ -1,7 +1,7 @@
 //! Turns a time into an entry of one chain, by the marks in its segments.
 use quorate_core::TimeMark;
 
-use crate::{Archive, Chain, Checkpoint, Error};
+use crate::{Archive, Chain, Checkpoint, Error, SegmentName};
 
 /// The last entry that a chain shows at or before a time.
 #[derive(Clone, Copy)]
@@ -22,7 +22,10 @@ pub(super) fn mark_at(archive: &Archive, chain: &Chain, time_ms: u64) -> Result<
     let base = bases.rfind(|base| base.time_ms <= time_ms);
     let base = base.ok_or(Error::NotCovered)?;
     let segments = chain.segments_after(base.position.index);
-    let first_later = segments.iter().position(|(s, _)| s.end.time_ms > time_ms);
+    // The last mark at or before the time is in the first segment that ends after it, or else in an earlier one.
+    let first_later = segments
+        .iter()
+        .position(|(name, _)| name.end.time_ms > time_ms);
     let first_later = first_later.unwrap_or(segments.len());
     let marks_of =
         |(name, _): &(_, u64)| Ok::<_, Error>(archive.read_segment(chain.timeline, *name)?.marks);
@@ -36,38 +39,72 @@ pub(super) fn mark_at(archive: &Archive, chain: &Chain, time_ms: u64) -> Result<
             break;
         }
     }
-    let mut doubtful = None;
-    let mut next_ms = None;
-    for (at, segment @ (name, _)) in segments.iter().enumerate().skip(first_later) {
-        let mut later = marks_of(segment)?;
-        // The mark of one writer does not date the entries that another one has left without a mark.
-        if let Some(first) = later.first_mut()
-            && at > 0
-            && chain.junctions.contains(&name.from)
-            && marks_of(&segments[at - 1])?.last().map(|d| d.mark.index) != Some(name.from.index)
-        {
-            first.late_since_ms = Some(0);
-        }
-        later.retain(|dated| dated.mark.time_ms > time_ms);
-        let next = later.first();
-        next_ms = next_ms.or(next.map(|d| d.late_since_ms.unwrap_or(d.mark.time_ms)));
-        let count = later.iter().take_while(|d| d.may_precede(time_ms)).count();
-        doubtful = later[..count].last().map(|d| d.mark.revision).or(doubtful);
-        if count < later.len() || doubtful > Some(mark.revision) {
-            break;
-        }
-    }
-    match doubtful {
+    let LaterMarks {
+        doubtful_revision,
+        next_ms,
+    } = read_later_marks(archive, chain, segments, first_later, mark, time_ms)?;
+    match doubtful_revision {
         Some(last) if last > mark.revision => Err(Error::TimeUnknown {
             first: mark.revision,
             last,
         }),
         _ => Ok(Found {
             mark,
-            is_doubtful: doubtful.is_some(),
+            is_doubtful: doubtful_revision.is_some(),
             next_ms,
         }),
     }
+}
+
+/// The summary of the marks after a requested time.
+#[derive(Default)]
+struct LaterMarks {
+    /// Revision of the last late mark whose entries may have been applied before that time.
+    doubtful_revision: Option<i64>,
+    /// Earliest time that the first of the marks allows for its entries.
+    next_ms: Option<u64>,
+}
+
+/// Reads the marks after `time_ms`, from `segments[first_later]` on. Stops at a mark whose entries are certainly later, or once a
+/// doubtful mark has a higher revision than `current`, the last mark before that time.
+fn read_later_marks(
+    archive: &Archive,
+    chain: &Chain,
+    segments: &[(SegmentName, u64)],
+    first_later: usize,
+    current: TimeMark,
+    time_ms: u64,
+) -> Result<LaterMarks, Error> {
+    let mut summary = LaterMarks::default();
+    for (at, (name, _)) in segments.iter().enumerate().skip(first_later) {
+        let mut marks = archive.read_segment(chain.timeline, *name)?.marks;
+        // The mark of one writer does not date the entries that another one has left without a mark.
+        let may_change_writer = at > 0 && chain.junctions.contains(&name.from);
+        if may_change_writer && let Some(first) = marks.first_mut() {
+            let (previous_name, _) = segments[at - 1];
+            let previous_marks = archive.read_segment(chain.timeline, previous_name)?.marks;
+            let last_marked_index = previous_marks.last().map(|dated| dated.mark.index);
+            if last_marked_index != Some(name.from.index) {
+                first.late_since_ms = Some(0);
+            }
+        }
+        marks.retain(|dated| dated.mark.time_ms > time_ms);
+        if summary.next_ms.is_none()
+            && let Some(next) = marks.first()
+        {
+            summary.next_ms = Some(next.late_since_ms.unwrap_or(next.mark.time_ms));
+        }
+        for dated in &marks {
+            if !dated.may_precede(time_ms) {
+                return Ok(summary);
+            }
+            summary.doubtful_revision = Some(dated.mark.revision);
+        }
+        if summary.doubtful_revision > Some(current.revision) {
+            break;
+        }
+    }
+    Ok(summary)
 }
 
 pub(super) fn mark_of(checkpoint: Checkpoint) -> TimeMark {

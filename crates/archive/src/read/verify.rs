@@ -59,33 +59,33 @@ pub fn verify(
     }
     for chain in catalog.branches(archive)? {
         let end = verifier.replay_to(chain.end().position)?;
-        let hash = |end: Replay| Some((end.revision(), end.stores().kv.reader().hash_kv(0).ok()?));
-        verifier.result.hash = end.and_then(hash).map(|(revision, kv)| (revision, kv.hash));
+        verifier.result.hash = end.and_then(revision_and_hash);
     }
     for (name, _) in &catalog.segments {
         if !verifier.replayed.contains(name) {
-            verifier.note(archive.read_segment(timeline, *name))?;
+            verifier.record_damage(archive.read_segment(timeline, *name))?;
         }
     }
     let suspects = catalog.bases.iter().filter(|base| catalog.is_suspect(base));
     for base in suspects.chain(catalog.damaged.iter().map(|(base, _)| base)) {
-        verifier.note(archive.check(timeline, Name::Base(*base)))?;
+        verifier.record_damage(archive.check(timeline, Name::Base(*base)))?;
     }
     if let Some((index, is_encrypted)) = catalog.oldest {
-        verifier.note(archive.check(timeline, Name::Oldest(index, is_encrypted)))?;
+        verifier.record_damage(archive.check(timeline, Name::Oldest(index, is_encrypted)))?;
     }
     let mut result = verifier.result;
     if result.problems.iter().any(is_missing) {
         // The writer may have deleted them meanwhile, because they have expired.
-        let now = TimelineCatalog::load(archive, catalog.timeline)?;
-        if now.oldest_index() > catalog.oldest_index() {
-            return verify(archive, &now, options);
+        let reloaded = TimelineCatalog::load(archive, catalog.timeline)?;
+        if reloaded.oldest_index() > catalog.oldest_index() {
+            return verify(archive, &reloaded, options);
         }
     }
-    let mut texts = BTreeSet::new();
+    // Several steps may have met the same problem.
+    let mut reported = BTreeSet::new();
     result
         .problems
-        .retain(|error| texts.insert(error.to_string()));
+        .retain(|error| reported.insert(error.to_string()));
     Ok(result)
 }
 
@@ -93,18 +93,20 @@ impl Verifier<'_> {
     /// Loads a base, and compares it with the replay from an earlier one.
     fn compare(&mut self, base: Start) -> Result<(), Error> {
         let replayed = self.replay_to(base.name.end.position)?;
-        self.loaded = self.note(Replay::load(self.archive, base, self.options))?;
+        self.loaded = self.record_damage(Replay::load(self.archive, base, self.options))?;
         let Some(loaded) = &self.loaded else {
             return Ok(());
         };
         self.search.bases.push(base);
-        match replayed.map(|replayed| difference(replayed.stores(), loaded.stores())) {
-            Some(None) => self.result.matching_bases += 1,
-            Some(Some(part)) => self
-                .result
-                .problems
-                .push(Fault::Differs(part).of(&base.path())),
-            None => {}
+        let Some(replayed) = replayed else {
+            return Ok(());
+        };
+        match difference(replayed.stores(), loaded.stores()) {
+            None => self.result.matching_bases += 1,
+            Some(part) => {
+                let problem = Fault::Differs(part).of(&base.path());
+                self.result.problems.push(problem);
+            }
         }
         Ok(())
     }
@@ -113,7 +115,7 @@ impl Verifier<'_> {
     fn replay_to(&mut self, position: Position) -> Result<Option<Replay>, Error> {
         let goal = Goal::at(position);
         let mut state = self.loaded.take();
-        let found = self.search.run(&goal, |route: &Route| {
+        let reached = self.search.run(&goal, |route: &Route| {
             let replay =
                 Replay::follow(self.archive, &mut state, route, goal.moment, self.options)?;
             self.result.entries += position.index - route.base.name.end.position.index;
@@ -122,11 +124,11 @@ impl Verifier<'_> {
             Ok(replay)
         });
         self.result.problems.append(&mut self.search.skipped);
-        found
+        reached
     }
 
-    /// Adds the error of an object to the problems, and returns any other.
-    fn note<T>(&mut self, result: Result<T, Error>) -> Result<Option<T>, Error> {
+    /// Returns the value of a result. Records the error of an object as a problem and returns `None`. Passes any other error on.
+    fn record_damage<T>(&mut self, result: Result<T, Error>) -> Result<Option<T>, Error> {
         match result {
             Err(error) if error.is_of_object() => {
                 self.result.problems.push(error);
@@ -135,6 +137,13 @@ impl Verifier<'_> {
             result => result.map(Some),
         }
     }
+}
+
+/// Returns the revision of a state, and its `HashKV`.
+fn revision_and_hash(replay: Replay) -> Option<(i64, u32)> {
+    let revision = replay.revision();
+    let hash_kv = replay.stores().kv.reader().hash_kv(0).ok()?;
+    Some((revision, hash_kv.hash))
 }
 
 fn is_missing(error: &Error) -> bool {
@@ -148,8 +157,10 @@ fn is_missing(error: &Error) -> bool {
 fn difference(replayed: &Stores, base: &Stores) -> Option<String> {
     let hash = |stores: &Stores| stores.kv.reader().hash_kv(0).ok();
     // After a compaction at revision 0, only the member that has applied it responds with the hash of that compaction.
-    let hashes = hash(replayed).zip(hash(base));
-    let has_same_hash = hashes.is_some_and(|(a, b)| a == b || a.hash_revision == 0);
+    let has_same_hash = match (hash(replayed), hash(base)) {
+        (Some(of_replay), Some(of_base)) => of_replay == of_base || of_replay.hash_revision == 0,
+        _ => false,
+    };
     let users = |stores: &Stores| (stores.auth.user_list(), stores.auth.role_list());
     let revision = |stores: &Stores| stores.kv.current_revision();
     let parts = [

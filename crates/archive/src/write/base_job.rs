@@ -35,15 +35,19 @@ impl BaseJob {
         let name = self.name;
         let window = self.window;
         let stored = self.store(pause);
-        let expiry = window.filter(|_| stored.is_ok());
+        let expiry = match window {
+            Some(window) if stored.is_ok() => Some(expire(&archive, timeline, name, window)),
+            _ => None,
+        };
         BaseOutcome {
             timeline,
             name,
             stored,
-            expiry: expiry.map(|window| expire(&archive, timeline, name, window)),
+            expiry,
         }
     }
 
+    /// Uploads the base, reads it back, and then notes its size as verified.
     fn store(self, pause: &mut dyn FnMut() -> bool) -> Result<(), Error> {
         let given_up = || SourceError::Failed("the base snapshot was canceled".to_owned());
         let applied = self.snapshot.txn.applied();
@@ -56,15 +60,16 @@ impl BaseJob {
         };
         let mut sizer = BboltSizer::new(self.snapshot.txn);
         while sizer.step()? {
-            pause().then_some(()).ok_or_else(given_up)?;
+            if !pause() {
+                return Err(given_up().into());
+            }
         }
         let mut image = sizer.finish()?;
         let path = self.timeline.path(Name::Base(self.name));
         let size = snapshot_bytes(&image);
-        let mut step = |_| {
-            pause()
-                .then_some(())
-                .ok_or_else(|| io::Error::other(given_up()))
+        let mut step = |_| match pause() {
+            true => Ok(()),
+            false => Err(io::Error::other(given_up())),
         };
         let mut fill = |output: &mut dyn io::Write| write_snapshot(&mut image, output, &mut step);
         let stored_bytes = self

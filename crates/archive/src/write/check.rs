@@ -64,8 +64,10 @@ pub(super) struct Checks {
     notes_of_others: Vec<Note>,
     /// True if a restore does not choose this timeline by itself.
     pub(super) needs_name: bool,
-    /// Bases that are known to be from sound members, as of these findings.
-    trusted: (Vec<BaseName>, BTreeMap<u64, u64>),
+    /// Bases that are known to be from members that have not diverged.
+    trusted_bases: Vec<BaseName>,
+    /// The diverged members that were known when `trusted_bases` was computed.
+    trusted_as_of: BTreeMap<u64, u64>,
 }
 
 /// One check.
@@ -89,21 +91,23 @@ impl Checks {
         }
     }
 
-    /// Compares the sizes of a route's segments. Reads some whose size is unknown, and the one whose turn it is. Returns true if no
-    /// size was unknown.
+    /// Compares the listed sizes of a route's segments with the remembered ones, and reads some segments whose size is not
+    /// remembered. Returns true if there were none of those.
     fn examine(&mut self, archive: &Archive, segments: &[Edge]) -> Result<bool, Error> {
         for edge in segments {
-            let stored = self.sizes.get(&edge.name);
-            if let Some(stored) = stored.filter(|stored| **stored != edge.size_bytes) {
-                return Err(Fault::of_size(edge.size_bytes, *stored).of(&edge.path()));
+            if let Some(&stored_bytes) = self.sizes.get(&edge.name)
+                && stored_bytes != edge.size_bytes
+            {
+                return Err(Fault::of_size(edge.size_bytes, stored_bytes).of(&edge.path()));
             }
         }
         let newest = segments.iter().rev().take(SIZES_MAX);
         let unknown = newest.filter(|edge| !self.sizes.contains_key(&edge.name));
-        let read = archive.check_segments(unknown)?;
-        for edge in &read {
+        let newly_checked = archive.check_segments(unknown)?;
+        for edge in &newly_checked {
             self.add_size(edge.name, edge.size_bytes);
         }
+        // Each check also reads one segment in round-robin order, to find damage that leaves the size unchanged.
         let next = segments
             .iter()
             .find(|edge| edge.name.end.position.index > self.read_index);
@@ -111,7 +115,7 @@ impl Checks {
             archive.check(edge.timeline, Name::Segment(edge.name))?;
             self.read_index = edge.name.end.position.index;
         }
-        Ok(read.is_empty())
+        Ok(newly_checked.is_empty())
     }
 
     /// Takes the notes of the own timeline. If the store has lost one about another timeline, none is settled any more.
@@ -131,7 +135,7 @@ impl Checks {
 }
 
 impl Doubts {
-    /// Takes in a report. Returns true if it has news.
+    /// Records the diverged member and the failed rehearsal in a report. Returns true if either was not known yet.
     pub(super) fn hear(&mut self, report: &Report) -> bool {
         let mut is_news = report.failed_base_ms > self.failed_base_ms;
         self.failed_base_ms = self.failed_base_ms.max(report.failed_base_ms);
@@ -147,7 +151,9 @@ impl Doubts {
 }
 
 impl Check<'_> {
-    /// Checks the chain from `base` to the session's end. With `looks_around` it also notes the other timelines.
+    /// Checks the chain from `base` to the session's end. Returns the reason for a new base, if there is one.
+    ///
+    /// `looks_around` is true for the rarer, full check, which also reads the base's metadata and notes the other timelines.
     pub(super) fn run(
         mut self,
         base: BaseName,
@@ -167,18 +173,20 @@ impl Check<'_> {
         if !catalog.bases.contains(&base) {
             return Ok(Some(Finding::Missing(Checkpoint::default())));
         }
-        let found = match self.check_base(&catalog, base, looks_around) {
-            Ok(outdated @ (None | Some(Finding::Outdated))) => {
-                self.check_chain(base).map(|found| found.or(outdated))
+        let mut result = self.check_base(&catalog, base, looks_around);
+        if matches!(result, Ok(None | Some(Finding::Outdated))) {
+            // The base is usable. A problem in the segments after it takes precedence over an outdated base.
+            let chain_result = self.check_chain(base);
+            if !matches!(chain_result, Ok(None)) {
+                result = chain_result;
             }
-            other => other,
-        };
+        }
         if looks_around || self.session.checks.needs_name {
             self.update_needs_name(&catalog, source, looks_around)?;
         }
-        match found {
+        match result {
             Err(error) if error.is_of_object() => Ok(Some(Finding::Unusable(error.to_string()))),
-            found => found,
+            result => result,
         }
     }
 
@@ -193,8 +201,8 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// Finds out whether a restore needs a name. If so, a check that `looks_around` notes all other timelines again, because a late
-    /// object of a former writer may have extended one that was settled.
+    /// Updates whether a restore must name this timeline to choose it. If so, a check that `looks_around` notes all other timelines
+    /// again, because a late object of a former writer may have extended one that was settled.
     fn update_needs_name(
         &mut self,
         catalog: &TimelineCatalog,
@@ -218,19 +226,25 @@ impl Check<'_> {
             checks,
             ..
         } = &*self.session;
-        if checks.are_settled && checks.settled.is_empty() {
+        let is_only_timeline = checks.are_settled && checks.settled.is_empty();
+        if is_only_timeline {
             return Ok(false);
         }
-        match Catalog::load_ends(self.archive)?.plan(self.archive, Target::Latest, Scope::default())
-        {
-            Ok(plan) => Ok(plan.chain.timeline != *timeline
-                && if_intact(plan.chain.contains(self.archive, end.position))? != Some(true)),
-            Err(error @ Error::Store(_)) => Err(error),
-            Err(_) => Ok(true),
+        let catalog = Catalog::load_ends(self.archive)?;
+        let plan = match catalog.plan(self.archive, Target::Latest, Scope::default()) {
+            Ok(plan) => plan,
+            Err(error @ Error::Store(_)) => return Err(error),
+            Err(_) => return Ok(true),
+        };
+        if plan.chain.timeline == *timeline {
+            return Ok(false);
         }
+        let contains_end = if_intact(plan.chain.contains(self.archive, end.position))?;
+        Ok(contains_end != Some(true))
     }
 
-    /// Makes the session note the first put of the timeline, and one after each look while a later timeline exists.
+    /// Makes the session note the first client put of the timeline. If a later timeline has been seen, each check that `looks_around`
+    /// makes it note the next put too, which shows that clients still use this one.
     fn await_put(
         &mut self,
         catalog: &TimelineCatalog,
@@ -241,85 +255,92 @@ impl Check<'_> {
             .notes
             .iter()
             .any(|note| matches!(note, Note::Seen(_)));
-        let after = match (catalog.written_ms(), self.session.descent) {
-            (None, Some(descent)) => Some((descent.origin_revision, 0)),
-            _ if has_rival && looks_around => Some((source.snapshot()?.revision, source.time_ms())),
-            _ => None,
-        };
-        self.session.awaits_put = after.or(self.session.awaits_put);
+        if catalog.written_ms().is_none()
+            && let Some(descent) = self.session.descent
+        {
+            self.session.awaits_put = Some((descent.origin_revision, 0));
+        } else if has_rival && looks_around {
+            let revision = source.snapshot()?.revision;
+            self.session.awaits_put = Some((revision, source.time_ms()));
+        }
         self.session.note_put(self.archive, source)
     }
 
-    /// Puts a lost descent or source back, and removes the signs of a stop and the earlier ones of a put.
+    /// Writes the notes of the timeline's descent and source cluster if they are missing. Deletes the notes of a stop, and all notes of
+    /// a put but the latest.
     fn update_notes(&mut self, catalog: &TimelineCatalog) -> Result<(), Error> {
         let archive = self.archive;
         let timeline = catalog.timeline;
         match (catalog.descent(), self.session.descent) {
             (None, Some(known)) => archive.put_note(timeline, Note::Descent(known))?,
-            (found, _) => self.session.descent = found,
+            (stored, _) => self.session.descent = stored,
         }
-        if let Some(id) = self.options.source_id {
-            let notes = [Note::Shadows(id)]
-                .into_iter()
-                .chain(self.options.has_parted.then_some(Note::Parted(id)));
-            notes
-                .filter(|note| !catalog.notes.contains(note))
-                .try_for_each(|note| archive.put_note(timeline, note))?;
+        if let Some(source_id) = self.options.source_id {
+            let shadows = Note::Shadows(source_id);
+            if !catalog.notes.contains(&shadows) {
+                archive.put_note(timeline, shadows)?;
+            }
+            let parted = Note::Parted(source_id);
+            if self.options.has_parted && !catalog.notes.contains(&parted) {
+                archive.put_note(timeline, parted)?;
+            }
         }
         let is_outdated = |note: &Note| match note {
             Note::Written(time_ms) => Some(*time_ms) < catalog.written_ms(),
-            note => matches!(note, Note::Stopped(_)),
+            Note::Stopped(_) => true,
+            _ => false,
         };
+        let outdated = catalog.notes.iter().copied().filter(is_outdated);
         // In a store that refuses deletions, later notes and segments outweigh them.
-        let _ = archive.delete(
-            timeline,
-            catalog
-                .notes
-                .iter()
-                .copied()
-                .filter(is_outdated)
-                .map(Name::Note),
-        );
+        let _ = archive.delete(timeline, outdated.map(Name::Note));
         Ok(())
     }
 
-    /// Marks the bases of members that have differed. With `looks_around` it does that in the cluster's other timelines too.
+    /// Marks the bases of diverged members as suspect. With `looks_around` it does that in the cluster's other timelines too.
     fn mark_suspects(
         &mut self,
-        own: &mut TimelineCatalog,
+        catalog: &mut TimelineCatalog,
         source: &dyn Source,
         looks_around: bool,
     ) -> Result<(), Error> {
         let archive = self.archive;
         let diverged = &self.doubts.diverged;
-        let (known, findings) = &self.session.checks.trusted;
-        let known = if findings == diverged {
-            &known[..]
+        let checks = &self.session.checks;
+        // After a new divergence, all bases must be examined again.
+        let still_trusted = if checks.trusted_as_of == *diverged {
+            checks.trusted_bases.as_slice()
         } else {
             &[]
         };
-        let mut trusted = self.mark_in(own, known)?;
-        if looks_around && !diverged.is_empty() {
-            let history = source.history();
-            let mut others = archive.timelines_of(own.timeline.cluster_id)?;
-            others.retain(|other| *other != own.timeline);
+        let mut trusted = self.mark_in(catalog, still_trusted)?;
+        if !looks_around {
+            // Keep the results for the other timelines, which this check does not examine.
+            trusted.extend(
+                still_trusted
+                    .iter()
+                    .filter(|base| !catalog.bases.contains(base)),
+            );
+        } else if !diverged.is_empty() {
+            let lineage = source.history();
+            let mut others = archive.timelines_of(catalog.timeline.cluster_id)?;
+            others.retain(|other| *other != catalog.timeline);
             for other in others.into_iter().rev().take(TIMELINES_MAX) {
                 let mut other = TimelineCatalog::load_bases(archive, other)?;
-                if other
+                let may_share_lineage = other
                     .descent()
-                    .is_none_or(|descent| history.has_part(descent.branch))
-                {
-                    trusted.extend(self.mark_in(&mut other, known)?);
+                    .is_none_or(|descent| lineage.has_part(descent.branch));
+                if may_share_lineage {
+                    trusted.extend(self.mark_in(&mut other, still_trusted)?);
                 }
             }
-        } else if !looks_around {
-            trusted.extend(known.iter().filter(|base| !own.bases.contains(base)));
         }
-        self.session.checks.trusted = (trusted, diverged.clone());
+        self.session.checks.trusted_bases = trusted;
+        self.session.checks.trusted_as_of = diverged.clone();
         Ok(())
     }
 
-    /// Marks each base whose writer was found to differ later, or is unknown while any member was. Returns the others.
+    /// Marks each base as suspect whose writer was found to have diverged at or after its index. If the writer is unknown, any such
+    /// member counts. Skips the `trusted` bases. Returns the bases that are not suspect.
     fn mark_in(
         &self,
         catalog: &mut TimelineCatalog,
@@ -327,53 +348,63 @@ impl Check<'_> {
     ) -> Result<Vec<BaseName>, Error> {
         for base in catalog.bases.clone() {
             let index = base.end.position.index;
-            let later = self.doubts.diverged.iter().filter(|(_, at)| **at >= index);
-            let ids = Vec::from_iter(later.map(|(id, _)| *id));
-            if ids.is_empty() || trusted.contains(&base) || catalog.is_suspect(&base) {
+            let diverged_ids: Vec<u64> = self
+                .doubts
+                .diverged
+                .iter()
+                .filter(|(_, diverged_index)| **diverged_index >= index)
+                .map(|(member_id, _)| *member_id)
+                .collect();
+            if diverged_ids.is_empty() || trusted.contains(&base) || catalog.is_suspect(&base) {
                 continue;
             }
             let metadata = if_intact(self.archive.metadata(catalog.timeline, base))?;
-            let writer = metadata.map_or(0, |metadata| metadata.member_id);
-            if writer == 0 || ids.contains(&writer) {
+            let writer_id = metadata.map_or(0, |metadata| metadata.member_id);
+            let is_writer_unknown = writer_id == 0;
+            if is_writer_unknown || diverged_ids.contains(&writer_id) {
                 let note = Note::Suspect(index, base.end.time_ms);
                 self.archive.put_note(catalog.timeline, note)?;
                 catalog.notes.push(note);
             }
         }
-        let sound = catalog
-            .bases
-            .iter()
-            .filter(|base| !catalog.is_suspect(base));
-        Ok(sound.copied().collect())
+        let bases = catalog.bases.iter().copied();
+        Ok(bases.filter(|base| !catalog.is_suspect(base)).collect())
     }
 
+    /// Returns the reason to replace the session's base, if there is one. With `reads_base` it also compares its settings and its key.
     fn check_base(
         &self,
         catalog: &TimelineCatalog,
-        own: BaseName,
-        reads_it: bool,
+        base: BaseName,
+        reads_base: bool,
     ) -> Result<Option<Finding>, Error> {
         let archive = self.archive;
         let timeline = catalog.timeline;
         let unusable = |why: &str| Ok(Some(Finding::Unusable(why.to_owned())));
-        if catalog.is_suspect(&own) {
+        if catalog.is_suspect(&base) {
             return unusable("its newest base snapshot is from a diverged member");
         }
-        if self.doubts.failed_base_ms == Some(own.end.time_ms) {
+        if self.doubts.failed_base_ms == Some(base.end.time_ms) {
             return unusable("its newest base snapshot failed a rehearsal");
         }
-        if !catalog.is_verified(own) {
+        if !catalog.is_verified(base) {
             return Ok(Some(Finding::Outdated));
         }
-        if !reads_it {
+        if !reads_base {
             return Ok(None);
         }
-        let settings = archive.metadata(timeline, own)?.settings;
-        let has_old_key = self.session.checks.end.is_none()
-            && archive.key_of(timeline, Name::Base(own))? != archive.key_ids().first().copied();
-        Ok((has_old_key || settings != self.options.settings).then_some(Finding::Outdated))
+        let has_other_settings =
+            archive.metadata(timeline, base)?.settings != self.options.settings;
+        let is_first_check = self.session.checks.end.is_none();
+        let has_old_key = is_first_check
+            && archive.key_of(timeline, Name::Base(base))? != archive.key_ids().first().copied();
+        Ok((has_old_key || has_other_settings).then_some(Finding::Outdated))
     }
 
+    /// Checks that intact segments lead from `base` to the session's end. Returns [`Finding::Missing`] if they end earlier.
+    ///
+    /// Listing a long chain takes several requests. So after a check from the base, one short check for each [`PAGE_NAMES`] segments
+    /// begins at the end that the previous check has reached.
     fn check_chain(&mut self, base: BaseName) -> Result<Option<Finding>, Error> {
         let Session {
             timeline,

@@ -19,29 +19,34 @@ pub(super) fn note_descent(
     if let Some(descent) = TimelineCatalog::load_bases(archive, timeline)?.descent() {
         return Ok(descent);
     }
-    let history = source.history();
+    let lineage = source.history();
     let restored = RestoredFrom::read(&snapshot.txn);
     let mut descent = Descent {
         family: restored.map_or(timeline.id, |from| from.family),
         parent: restored.map(|from| (from.timeline, from.revision)),
-        origin_revision: history.origin.map_or(0, |origin| origin.revision.max(0)),
-        branch: history.branches.last().map_or(0, |branch| branch.id),
+        origin_revision: lineage.origin.map_or(0, |origin| origin.revision.max(0)),
+        branch: lineage.branches.last().map_or(0, |branch| branch.id),
     };
     let mut earlier = archive.timelines_of(timeline.cluster_id)?;
     earlier.retain(|other| other.id < timeline.id);
     let mut has_family = restored.is_some();
     for other in earlier.into_iter().rev().take(TIMELINES_MAX) {
         let catalog = TimelineCatalog::load_bases(archive, other)?;
-        if own_end(archive, source, &catalog, false)? > Some(0) {
+        let is_later = false;
+        let shared_end = end_if_same_history(archive, source, &catalog, is_later)?;
+        // The newest timeline with entries of the member's own history is the parent.
+        if shared_end.is_some_and(|index| index > 0) {
             descent.family = catalog.family();
             descent.parent = Some((other.id, snapshot.revision));
             break;
         }
+        if has_family || catalog.bases.is_empty() {
+            continue;
+        }
         // A copy or an ordinary snapshot comes from some moment of that cluster.
-        let shares_branch = catalog
-            .descent()
-            .is_some_and(|d| d.branch != 0 && history.has_part(d.branch));
-        if !has_family && !catalog.bases.is_empty() && (shares_branch || history.is_restored()) {
+        let branch = catalog.descent().map_or(0, |descent| descent.branch);
+        let shares_branch = branch != 0 && lineage.has_part(branch);
+        if shares_branch || lineage.is_restored() {
             descent.family = catalog.family();
             has_family = true;
         }
@@ -57,71 +62,80 @@ pub(super) fn note_stop(
     timeline: Timeline,
     index: u64,
 ) -> Result<(), Error> {
-    let own = TimelineCatalog::load_bases(archive, timeline)?;
-    note_others(archive, source, &own, &mut BTreeSet::new())?;
+    let catalog = TimelineCatalog::load_bases(archive, timeline)?;
+    note_others(archive, source, &catalog, &mut BTreeSet::new())?;
     Ok(archive.put_note(timeline, Note::Stopped(index))?)
 }
 
-/// Notes the other timelines of the member's history, and the latest foreign one that has begun after `own`, as proof that this
-/// cluster still runs. `settled` has those that need no further look, because they have not grown between two. Returns
-/// false if another one may still grow.
+/// Writes notes about the other timelines into the timeline of `catalog`:
+///
+/// - [`Note::Covers`] for each one that has the member's history;
+/// - [`Note::Seen`] for the latest foreign one that has begun after it, as proof that this cluster still runs.
+///
+/// A timeline that needs no new note is added to `settled`, and skipped from then on. Returns true if all are settled.
 pub(super) fn note_others(
     archive: &Archive,
     source: &mut dyn Source,
-    own: &TimelineCatalog,
+    catalog: &TimelineCatalog,
     settled: &mut BTreeSet<Timeline>,
 ) -> Result<bool, Error> {
     let mut others = archive.timelines()?;
-    others.retain(|other| *other != own.timeline);
+    others.retain(|other| *other != catalog.timeline);
     others.sort_by_key(|other| Reverse(other.id));
     others.truncate(TIMELINES_MAX);
     settled.retain(|timeline| others.contains(timeline));
-    let mut has_seen = false;
-    let count = others.len();
-    for other in others {
-        let is_later = other.id > own.timeline.id;
-        let end = match other.cluster_id == own.timeline.cluster_id {
-            _ if settled.contains(&other) => continue,
-            true => own_end(
-                archive,
-                source,
-                &TimelineCatalog::load_bases(archive, other)?,
-                is_later,
-            )?,
-            false => None,
+    let mut has_noted_foreign = false;
+    for &other in &others {
+        if settled.contains(&other) {
+            continue;
+        }
+        let is_later = other.id > catalog.timeline.id;
+        let shared_end = if other.cluster_id == catalog.timeline.cluster_id {
+            let other_catalog = TimelineCatalog::load_bases(archive, other)?;
+            end_if_same_history(archive, source, &other_catalog, is_later)?
+        } else {
+            None
         };
-        let note = match end {
-            Some(index) if own.covers(other.id) < Some(index) => Note::Covers(other.id, index),
-            None if is_later && !has_seen && !own.has_seen(other.id) => Note::Seen(other.id),
+        match shared_end {
+            Some(index) if catalog.covers(other.id) < Some(index) => {
+                archive.put_note(catalog.timeline, Note::Covers(other.id, index))?;
+            }
+            None if is_later && !has_noted_foreign && !catalog.has_seen(other.id) => {
+                archive.put_note(catalog.timeline, Note::Seen(other.id))?;
+                has_noted_foreign = true;
+            }
             _ => {
                 settled.insert(other);
-                continue;
             }
-        };
-        archive.put_note(own.timeline, note)?;
-        has_seen |= end.is_none();
+        }
     }
-    Ok(settled.len() == count)
+    Ok(settled.len() == others.len())
 }
 
-/// Returns the last index of a timeline with the member's cluster id if it has nothing but the member's own history, and 0 if it has no
-/// base. Where the log cannot prove that, the identity of the history decides. An earlier timeline without one is believed.
-fn own_end(
+/// Returns the last index of another timeline with the member's cluster id, if it has nothing but the member's own history. That
+/// index is 0 if it has no base. `is_later` is true if it has begun after the member's timeline.
+fn end_if_same_history(
     archive: &Archive,
     source: &mut dyn Source,
     other: &TimelineCatalog,
     is_later: bool,
 ) -> Result<Option<u64>, Error> {
     let end = furthest_end(archive, other)?;
-    let is_own = match end.map_or(Err(SourceError::Gone), |end| is_in_log(source, end)) {
-        Err(SourceError::Gone) => other
-            .descent()
-            .map_or(!is_later || end.is_none(), |descent| {
-                descent.branch != 0 && source.history().has_part(descent.branch)
-            }),
-        found => found?,
+    let log_proof = match end {
+        Some(end) => is_in_log(source, end),
+        None => Err(SourceError::Gone),
     };
-    Ok(is_own.then(|| end.map_or(0, |end| end.position.index)))
+    let is_same_history = match log_proof {
+        Ok(is_in_log) => is_in_log,
+        // The log cannot decide, so the lineage does. A timeline without a descent is accepted if it is earlier or has no base.
+        Err(SourceError::Gone) => match other.descent() {
+            Some(descent) => descent.branch != 0 && source.history().has_part(descent.branch),
+            None => !is_later || end.is_none(),
+        },
+        Err(error) => return Err(error.into()),
+    };
+    let end_index = end.map_or(0, |end| end.position.index);
+    Ok(is_same_history.then_some(end_index))
 }
 
 /// Returns the furthest end of any object in a timeline with a base. The segments of a second writer may pass the newest base

@@ -86,10 +86,8 @@ impl Election {
     pub fn may_rehearse(&self, own: &Report) -> bool {
         let is_able = |report: &Report| report.rehearses && report.leader != 0;
         let rank = |report: &Report| (report.is_writing, report.rank());
-        is_able(own)
-            && self
-                .peers(own)
-                .all(|other| !is_able(other) || rank(own) < rank(other))
+        let yields_to = |other: &Report| is_able(other) && rank(other) <= rank(own);
+        is_able(own) && !self.peers(own).any(yields_to)
     }
 
     /// Returns the duty of the member with the report `own`. `is_alone` is true if its cluster has no other member.
@@ -102,19 +100,23 @@ impl Election {
             .filter(|other| other.archive == own.archive && other.leader != 0)
             .collect();
         let writers = || others.iter().filter(|other| other.is_writing);
-        let is_better = |other: &&Report| other.fitness() < own.fitness();
         let writes = if own.is_writing {
-            let ranks_higher = |other: &&Report| other.rank() < own.rank();
+            let has_better_writer = writers().any(|writer| writer.rank() < own.rank());
+            let has_fitter_member = others.iter().any(|other| other.fitness() < own.fitness());
             // A base is not given up only to spare the leader.
             let may_yield = own.has_failed || own.leader == 0 || !own.is_busy;
-            !(writers().any(ranks_higher) || may_yield && others.iter().any(is_better))
+            let steps_down = has_better_writer || (may_yield && has_fitter_member);
+            !steps_down
         } else {
             let is_needed = writers().all(|writer| writer.has_failed && !own.has_failed);
             let is_best = others.iter().all(|other| own.rank() < other.rank());
             let is_candidate = own.leader != 0 && !self.defers && is_needed && is_best;
+            // A candidate wins once it has been one without interruption for `CANDIDACY_MS`.
             let since_ms = self.candidate_since_ms.take().unwrap_or(now_ms);
             let has_won = is_candidate && (is_alone || now_ms >= since_ms + CANDIDACY_MS);
-            self.candidate_since_ms = (is_candidate && !has_won).then_some(since_ms);
+            if is_candidate && !has_won {
+                self.candidate_since_ms = Some(since_ms);
+            }
             has_won
         };
         if writes {
@@ -137,13 +139,17 @@ impl Election {
     /// The last in rank never defers, so the archive always has a writer.
     fn must_defer(&self, own: &Report, log: LogSpan) -> bool {
         let same_history = self.peers(own).filter(|other| other.leader == own.leader);
-        let ends = same_history
+        let archive_end = same_history
             .chain([own])
-            .filter_map(|report| Some(report.archived?.end));
-        let end = ends.max_by_key(|end| end.position.index);
-        let has_entries = match end.filter(|end| end.position.index > 0) {
-            Some(end) => log.start.index <= first_needed(end) && end.position.index <= log.applied,
-            None => !log.start.is_received,
+            .filter_map(|report| report.archived)
+            .map(|archived| archived.end)
+            .max_by_key(|end| end.position.index);
+        let has_entries = match archive_end {
+            Some(end) if end.position.index > 0 => {
+                log.start.index <= first_needed(end) && end.position.index <= log.applied
+            }
+            // The end of the archive is unknown. A log that begins with a received snapshot may have skipped it.
+            _ => !log.start.is_received,
         };
         let can_stand_in =
             |other: &Report| other.leader != 0 && !other.has_failed && own.rank() < other.rank();

@@ -20,8 +20,9 @@ pub(super) struct Window {
     pub(super) proof_ms: u64,
 }
 
-/// Keeps the last sound base before the window, and deletes all before it, after it has read that base. `own` is the caller's newest
-/// base. The window ends with an earlier one, so a clock that has just jumped deletes nothing.
+/// Deletes all objects before the last base that is older than the retention window and not suspect. It verifies that base first.
+///
+/// `own` is the caller's newest base. The window ends at an earlier base, so a clock that has just jumped deletes nothing.
 pub(super) fn expire(
     archive: &Archive,
     timeline: Timeline,
@@ -41,31 +42,45 @@ pub(super) fn expire(
     let proven = bases().rfind(|base| is_older(base, &own, window.proof_ms));
     let has_expired =
         |base: &&BaseName| proven.is_some_and(|end| is_older(base, end, window.retention_ms));
-    let kept = bases()
+    let oldest_kept = bases()
         .filter(has_expired)
         .rfind(|base| !catalog.is_suspect(base));
-    // Otherwise a second writer of this history is ahead, and deletes in its turn.
-    let Some(kept) = kept.filter(|_| bases().any(|base| *base == own)) else {
+    let Some(oldest_kept) = oldest_kept else {
         return Ok(Expiry::Deleted(0));
     };
-    let index = kept.end.position.index;
-    let segments = catalog.segments.iter().map(|(s, _)| Name::Segment(*s));
-    let mark = catalog
-        .oldest
-        .map(|(index, is_encrypted)| Name::Oldest(index, is_encrypted));
-    let names = segments.chain(catalog.bases.iter().copied().map(Name::Base));
-    let names = names.chain(mark).chain(catalog.expired.iter().copied());
-    let names = names.chain(catalog.notes.iter().copied().map(Name::Note));
-    let expired: Vec<_> = names.filter(|name| is_before(name, index)).collect();
+    if !bases().any(|base| *base == own) {
+        // A second writer of this history is ahead, and deletes in its turn.
+        return Ok(Expiry::Deleted(0));
+    }
+    let index = oldest_kept.end.position.index;
+    let expired: Vec<_> = all_names(&catalog)
+        .filter(|name| is_before(name, index))
+        .collect();
     if !expired.is_empty() {
-        archive.check(timeline, Name::Base(*kept))?;
+        archive.check(timeline, Name::Base(*oldest_kept))?;
         // The mark comes first, so that readers do not miss what is half deleted.
-        archive.put(
-            &timeline.path(Name::Oldest(index, archive.is_encrypted())),
-            &[],
-            &[],
-        )?;
+        let mark = Name::Oldest(index, archive.is_encrypted());
+        archive.put(&timeline.path(mark), &[], &[])?;
         archive.delete(timeline, expired.iter().copied())?;
     }
     Ok(Expiry::Deleted(expired.len()))
+}
+
+/// Returns the names in a catalog, in the order in which they are deleted.
+fn all_names(catalog: &TimelineCatalog) -> impl Iterator<Item = Name> {
+    let segments = catalog
+        .segments
+        .iter()
+        .map(|(name, _)| Name::Segment(*name));
+    let bases = catalog.bases.iter().copied().map(Name::Base);
+    let mark = catalog
+        .oldest
+        .map(|(index, is_encrypted)| Name::Oldest(index, is_encrypted));
+    let expired = catalog.expired.iter().copied();
+    let notes = catalog.notes.iter().copied().map(Name::Note);
+    segments
+        .chain(bases)
+        .chain(mark)
+        .chain(expired)
+        .chain(notes)
 }

@@ -49,15 +49,12 @@ impl Session {
     /// Continues the timeline of a former writer. Its last segment may have been full before its next mark.
     pub(super) fn after(timeline: Timeline, tail: Tail, source: &dyn Source) -> Self {
         let end = tail.end;
-        let is_missing = |dated: &DatedMark| {
+        let is_missing_in_archive = |dated: &DatedMark| {
             dated.mark.index <= end.position.index && dated.mark.revision > end.revision
         };
+        let has_undated_entries = source.marks_after(0).iter().any(is_missing_in_archive);
         Self {
-            undated_since_ms: source
-                .marks_after(0)
-                .iter()
-                .any(is_missing)
-                .then_some(end.time_ms),
+            undated_since_ms: has_undated_entries.then_some(end.time_ms),
             ..Self::new(timeline, end, Some(tail))
         }
     }
@@ -93,9 +90,8 @@ impl Session {
             return Ok(true);
         }
         let marks = source.marks_after(self.filled_index());
-        let last = last
-            .or(marks.last().map(|dated| dated.mark.index))
-            .unwrap_or(0);
+        let newest_marked = marks.last().map_or(0, |dated| dated.mark.index);
+        let last = last.unwrap_or(newest_marked);
         let mut marks = marks.into_iter().peekable();
         while self.filled_index() < last {
             for entry in source.read(self.filled_index() + 1..=last)? {
@@ -114,23 +110,26 @@ impl Session {
         Ok(false)
     }
 
-    /// Notes the put that it awaits, once that has come.
+    /// Writes a [`Note::Written`] once a client has put a key after the revision in `awaits_put`.
     pub(super) fn note_put(
         &mut self,
         archive: &Archive,
         source: &mut dyn Source,
     ) -> Result<(), Error> {
-        let Some((revision, time_ms)) = self.awaits_put.filter(|(at, _)| self.end.revision > *at)
-        else {
+        let Some((revision, time_ms)) = self.awaits_put else {
             return Ok(());
         };
+        if self.end.revision <= revision {
+            return Ok(());
+        }
         let snapshot = source.snapshot()?;
-        self.awaits_put = match snapshot.has_put_after(revision) {
-            true => archive
-                .put_note(self.timeline, Note::Written(time_ms))
-                .map(|()| None)?,
-            false => Some((snapshot.revision, time_ms)),
-        };
+        if snapshot.has_put_after(revision) {
+            archive.put_note(self.timeline, Note::Written(time_ms))?;
+            self.awaits_put = None;
+        } else {
+            // The next search can skip the revisions that this one has seen.
+            self.awaits_put = Some((snapshot.revision, time_ms));
+        }
         Ok(())
     }
 

@@ -68,6 +68,7 @@ impl Snapshot {
         let failed = |error: quorate_backend::Error| SourceError::Failed(error.to_string());
         let mut revision = stores.reader.current_revision();
         let txn = stores.backend.read().map_err(failed)?;
+        // The transaction may include batches that were applied after the revision was read.
         let newer = Revision::new(revision + 1, 0);
         let visited = txn.visit_heads(newer, Revision::MAX, |row, _, _, _| {
             revision = row.main;

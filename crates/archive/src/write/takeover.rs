@@ -37,7 +37,9 @@ pub(super) struct Tail {
     pub(super) log_bytes: u64,
 }
 
-/// Finds the start. `known` is the timeline that the cluster has written last. Without `may_search`, no other one is continued.
+/// Finds the place at which the writer continues, by the table in the header of this module.
+///
+/// `known` is the timeline that the cluster has written last, and is tried first. Without `may_search`, no other one is continued.
 pub(super) fn find_start(
     archive: &Archive,
     source: &mut dyn Source,
@@ -101,13 +103,16 @@ pub(super) fn find_start(
     Ok(Start::Base(Timeline { cluster_id, id }, None))
 }
 
-/// Returns true if this member has written a timeline as a shadow. Each later copy is proven to continue that history.
+/// Returns true if a shadow has written the timeline, in a branch of the member's own lineage. Each later copy of the source is proven
+/// to continue that history.
 fn is_of_earlier_copy(catalog: &TimelineCatalog, source: &dyn Source) -> bool {
-    let branch = catalog
-        .source_id()
-        .and(catalog.descent())
-        .map(|descent| descent.branch);
-    branch.is_some_and(|branch| branch != 0 && source.history().has_part(branch))
+    if catalog.source_id().is_none() {
+        return false;
+    }
+    let Some(descent) = catalog.descent() else {
+        return false;
+    };
+    descent.branch != 0 && source.history().has_part(descent.branch)
 }
 
 /// Returns true if the member had another state at the end of a chain, whose base has `salvage_mark`. Digests alone would miss
@@ -119,20 +124,17 @@ fn has_other_state(
     salvage_mark: Option<u64>,
 ) -> Result<bool, Error> {
     let index = chain.end().position.index;
-    let own = source
-        .read(index..=index)?
-        .pop()
-        .and_then(|entry| entry.digest);
-    let archived = if_intact(chain.digest_at(archive, index))?.flatten();
-    let archived = archived.filter(|digest| *digest != 0);
-    let pairs = [
-        own.zip(archived),
-        Some(source.snapshot()?.salvage_mark).zip(salvage_mark),
-    ];
-    Ok(pairs
-        .into_iter()
-        .flatten()
-        .any(|(own, archived)| own != archived))
+    let member_entry = source.read(index..=index)?.pop();
+    let member_digest = member_entry.and_then(|entry| entry.digest);
+    let archived_digest = if_intact(chain.digest_at(archive, index))?.flatten();
+    let has_other_digest = match (member_digest, archived_digest) {
+        // A base stores an unknown digest as 0.
+        (Some(member), Some(archived)) => archived != 0 && member != archived,
+        _ => false,
+    };
+    let member_mark = source.snapshot()?.salvage_mark;
+    let has_other_mark = salvage_mark.is_some_and(|archived| archived != member_mark);
+    Ok(has_other_digest || has_other_mark)
 }
 
 /// Lists the end of a timeline. Returns `None` if it has no base.
@@ -140,15 +142,15 @@ fn read_tail(archive: &Archive, catalog: &TimelineCatalog) -> Result<Option<(Tai
     let Some(&base) = catalog.bases.last() else {
         return Ok(None);
     };
-    let chain = list_from(archive, catalog.timeline, base)?.chains.pop();
-    Ok(chain.map(|chain| {
-        let tail = Tail {
-            base,
-            end: chain.end(),
-            log_bytes: chain.segments.iter().map(|(_, bytes)| bytes).sum(),
-        };
-        (tail, chain)
-    }))
+    let Some(chain) = list_from(archive, catalog.timeline, base)?.chains.pop() else {
+        return Ok(None);
+    };
+    let tail = Tail {
+        base,
+        end: chain.end(),
+        log_bytes: chain.segments.iter().map(|(_, bytes)| bytes).sum(),
+    };
+    Ok(Some((tail, chain)))
 }
 
 /// Returns the catalog of one base, and of the segments after it.
@@ -164,9 +166,12 @@ pub(super) fn list_from(
     Ok(TimelineCatalog::of_names(timeline, names))
 }
 
-/// Returns true if the member's own entries lead to the position of `end`.
+/// Returns true if the member's own entries lead to the position of `end`. It hashes them from the anchor on.
+///
+/// Fails with [`SourceError::Gone`] if that cannot be decided, because `end` has no anchor or the log no longer has it.
 pub(super) fn is_in_log(source: &mut dyn Source, end: Checkpoint) -> Result<bool, SourceError> {
     let index = end.position.index;
+    // A mark at or after the index shows that the entry is applied, without waiting for the cluster.
     let is_applied = !source.marks_after(index.saturating_sub(1)).is_empty();
     if !is_applied && index > source.catch_up()? {
         return Ok(false);
@@ -193,24 +198,29 @@ pub(super) fn first_needed(end: Checkpoint) -> u64 {
     }
 }
 
-/// Returns position and anchor of an applied entry, from the entries before it.
+/// Returns the position and the anchor of an applied entry. It searches the log backwards for the anchor. If there is none within
+/// reach, the hash of the position is random.
 pub(super) fn checkpoint_at(
     archive: &Archive,
     source: &mut dyn Source,
     index: u64,
 ) -> Result<Checkpoint, Error> {
-    let mut entries = Vec::new();
-    for at in (index.saturating_sub(ANCHOR_DISTANCE_MAX).max(1)..=index).rev() {
-        match source.read(at..=at) {
+    let lowest_index = index.saturating_sub(ANCHOR_DISTANCE_MAX).max(1);
+    let mut newest_first = Vec::new();
+    for candidate in (lowest_index..=index).rev() {
+        match source.read(candidate..=candidate) {
+            Ok(entries) => newest_first.extend(entries),
             Err(SourceError::Gone) => break,
-            read => entries.extend(read?),
+            Err(error) => return Err(error.into()),
         }
-        if entries.last().is_some_and(|e| is_distinctive(&e.entry)) {
+        let is_anchor = newest_first
+            .last()
+            .is_some_and(|committed| is_distinctive(&committed.entry));
+        if is_anchor {
             let mut checkpoint = Checkpoint::default();
-            entries
-                .iter()
-                .rev()
-                .for_each(|e| checkpoint.advance(&e.entry));
+            for committed in newest_first.iter().rev() {
+                checkpoint.advance(&committed.entry);
+            }
             return Ok(checkpoint);
         }
     }

@@ -99,18 +99,21 @@ impl Writer {
             Duty::Write if now_ms < self.due.request => Ok(None),
             Duty::Write => self.write(now_ms, source),
         };
-        result.unwrap_or_else(|error| {
-            self.next_base = None;
-            if let Error::Source(SourceError::Gone) = error {
-                self.session = None;
-            } else {
-                self.has_failed = true;
-                self.due.request = now_ms + RETRY_MS;
-                self.due.probe = Some(now_ms + PROBE_MS);
-                self.notices.push(Notice::Failed(error));
-            }
-            None
-        })
+        let error = match result {
+            Ok(job) => return job,
+            Err(error) => error,
+        };
+        self.next_base = None;
+        if let Error::Source(SourceError::Gone) = error {
+            // The log has a gap, so the next step must take over again.
+            self.session = None;
+        } else {
+            self.has_failed = true;
+            self.due.request = now_ms + RETRY_MS;
+            self.due.probe = Some(now_ms + PROBE_MS);
+            self.notices.push(Notice::Failed(error));
+        }
+        None
     }
 
     /// Makes the next step store the entries so far, without waiting for the interval.
@@ -120,11 +123,13 @@ impl Writer {
 
     /// Takes in the report of a member with this archive, which may be this one.
     pub fn hear(&mut self, report: &Report) {
-        if self.doubts.hear(report) {
+        let has_new_doubts = self.doubts.hear(report);
+        if has_new_doubts {
             self.due.idle_check = 0;
         }
+        // A second writer may extend another timeline.
         let is_rival = report.is_writing && report.member_id != self.options.member_id;
-        if let Some(session) = self.session.as_mut().filter(|_| is_rival) {
+        if is_rival && let Some(session) = &mut self.session {
             session.checks.unsettle();
         }
     }
@@ -134,13 +139,12 @@ impl Writer {
     /// # Errors
     /// [`Error::Store`].
     pub fn close(&mut self, source: &mut dyn Source) -> Result<(), Error> {
-        let Some(session) = self
-            .session
-            .take()
-            .filter(|s| s.base.is_some() && !s.has_entries())
-        else {
+        let Some(session) = self.session.take() else {
             return Ok(());
         };
+        if session.base.is_none() || session.has_entries() {
+            return Ok(());
+        }
         note_stop(
             &self.archive,
             source,
@@ -158,27 +162,32 @@ impl Writer {
             return;
         };
         if let Err(error) = outcome.stored {
-            let pause_ms = RETRY_MS << self.base_failures.min(u32::BITS);
+            let backoff_ms = RETRY_MS << self.base_failures.min(u32::BITS);
             self.base_failures = self.base_failures.saturating_add(1);
-            self.due.base = now_ms + pause_ms.min(BASE_RETRY_MS_MAX);
+            self.due.base = now_ms + backoff_ms.min(BASE_RETRY_MS_MAX);
             self.due.probe = Some(now_ms + PROBE_MS);
-            self.session.take_if(|session| session.base.is_none());
-            return self.notices.push(Notice::Failed(error));
+            // A session whose first base has failed has nothing to build on.
+            if session.base.is_none() {
+                self.session = None;
+            }
+            self.notices.push(Notice::Failed(error));
+            return;
         }
         session.base = Some(name);
         self.base_failures = 0;
+        // This base resolves a finding only if its job began after that finding.
         self.finding.take_if(|(_, has_begun)| *has_begun);
-        self.cannot_delete = outcome
-            .expiry
-            .as_ref()
-            .map_or(self.cannot_delete, Result::is_err);
         self.notices.push(Notice::Base(timeline, name));
         self.update_archived();
-        match outcome.expiry {
-            None | Some(Ok(Expiry::Deleted(0))) => {}
-            Some(Ok(Expiry::Deleted(count))) => self.notices.push(Notice::Deleted(count)),
-            Some(Ok(Expiry::Forked)) => self.leave(timeline, "another cluster is writing to it"),
-            Some(Err(error)) => self.notices.push(Notice::NotDeleted(error)),
+        let Some(expiry) = outcome.expiry else {
+            return;
+        };
+        self.cannot_delete = expiry.is_err();
+        match expiry {
+            Ok(Expiry::Deleted(0)) => {}
+            Ok(Expiry::Deleted(count)) => self.notices.push(Notice::Deleted(count)),
+            Ok(Expiry::Forked) => self.leave(timeline, "another cluster is writing to it"),
+            Err(error) => self.notices.push(Notice::NotDeleted(error)),
         }
     }
 
@@ -213,6 +222,7 @@ impl Writer {
         std::mem::take(&mut self.notices)
     }
 
+    /// Does one step of a member that does not write. It keeps the log after the `archived` end, and probes the store if that is due.
     fn stand_by(
         &mut self,
         now_ms: u64,
@@ -229,6 +239,7 @@ impl Writer {
             keep_after(source, archived.end);
         }
         if self.due.probe.is_some_and(|due_ms| now_ms >= due_ms) {
+            // The listing only tests whether the store responds.
             self.archive.timelines_of(self.options.cluster_id)?;
             self.has_failed = false;
             self.base_failures = 0;
@@ -237,6 +248,8 @@ impl Writer {
         Ok(())
     }
 
+    /// Does one step of the writing member. Without a session it takes over. Otherwise it fills the segment, stores it if that is due,
+    /// and checks the archive. Returns the job for a base, if one can begin.
     fn write(&mut self, now_ms: u64, source: &mut dyn Source) -> Result<Option<BaseJob>, Error> {
         let may_begin_base = !self.is_base_running && now_ms >= self.due.base;
         let Some(session) = &mut self.session else {
@@ -245,22 +258,26 @@ impl Writer {
                 false => Ok(None),
             };
         };
-        let is_needed =
-            (self.base_failures > 0 || self.finding.is_some()) && session.base.is_some();
-        let wants_base = is_needed || is_base_due(session, &self.options, source);
+        let must_replace_base =
+            session.base.is_some() && (self.base_failures > 0 || self.finding.is_some());
+        let wants_base = must_replace_base || is_base_due(session, &self.options, source);
         if may_begin_base && wants_base && self.next_base.is_none() {
             self.next_base = Some(source.snapshot()?);
         }
-        let last = self.next_base.as_ref().map(Snapshot::index);
-        let is_full = session.fill(source, last, self.options.segment_bytes)?;
+        // A segment must end exactly at the next base.
+        let next_base_index = self.next_base.as_ref().map(Snapshot::index);
+        let is_full = session.fill(source, next_base_index, self.options.segment_bytes)?;
         if session.has_wrong_time(source.time_ms()) {
             let timeline = session.timeline;
             self.leave(timeline, "its times are out of order or in the future");
             return Ok(None);
         }
-        self.has_failed &= session.has_entries();
+        if !session.has_entries() {
+            self.has_failed = false;
+        }
         // Without a base nothing can be restored, so segments only keep the log short.
-        let is_due = session.base.is_some() && (last.is_some() || now_ms >= self.due.segment);
+        let is_due =
+            session.base.is_some() && (next_base_index.is_some() || now_ms >= self.due.segment);
         if session.has_entries() && (is_full || is_due) {
             session.store(&self.archive)?;
             session.note_put(&self.archive, source)?;
@@ -274,6 +291,7 @@ impl Writer {
         Ok(self.begin_next_base(now_ms, source))
     }
 
+    /// Begins a session. It appends to a timeline if it can. Otherwise it returns the job for the base with which the session begins.
     fn take_over(
         &mut self,
         now_ms: u64,
@@ -308,7 +326,8 @@ impl Writer {
         let end = checkpoint_at(archive, source, snapshot.index())?;
         let name = self.name_of(&snapshot, end, tail, source.time_ms());
         let mut session = Session::new(timeline, name.end, None);
-        if tail.is_none() {
+        let is_new_timeline = tail.is_none();
+        if is_new_timeline {
             if let Some(id) = self.options.source_id {
                 archive.put_note(timeline, Note::Shadows(id))?;
             }
@@ -340,6 +359,7 @@ impl Writer {
         Some(self.job(now_ms, timeline, name, snapshot))
     }
 
+    /// Returns the name for a base of `snapshot` at `end`. `tail` is the end of the timeline so far, and `None` if that is empty.
     fn name_of(
         &self,
         snapshot: &Snapshot,
@@ -359,6 +379,7 @@ impl Writer {
         }
     }
 
+    /// Creates the job for a base, and records that it runs. The job also deletes expired objects if that is due.
     fn job(
         &mut self,
         now_ms: u64,
@@ -366,14 +387,20 @@ impl Writer {
         name: BaseName,
         snapshot: Snapshot,
     ) -> BaseJob {
-        // A round lists the whole timeline, so it does not follow every base.
-        let is_due = name.previous > 0 && now_ms >= self.due.expiry;
-        let retention_ms = self.options.retention_ms.filter(|_| is_due);
-        if is_due {
+        // Expiry lists the whole timeline, so it does not follow every base.
+        let is_expiry_due = name.previous > 0 && now_ms >= self.due.expiry;
+        let mut window = None;
+        if is_expiry_due {
             self.due.expiry = now_ms + self.options.base_period_ms() / 4;
+            window = self.options.retention_ms.map(|retention_ms| Window {
+                retention_ms,
+                proof_ms: self.options.base_period_ms(),
+            });
         }
         self.is_base_running = true;
-        self.finding = self.finding.take().map(|(finding, _)| (finding, true));
+        if let Some((_, has_begun)) = &mut self.finding {
+            *has_begun = true;
+        }
         BaseJob {
             archive: self.archive.clone(),
             timeline,
@@ -381,25 +408,28 @@ impl Writer {
             snapshot,
             settings: self.options.settings,
             member_id: self.options.member_id,
-            window: retention_ms.map(|retention_ms| Window {
-                retention_ms,
-                proof_ms: self.options.base_period_ms(),
-            }),
+            window,
         }
     }
 
     /// Checks the archive if that is due, unless a base will replace what it would find.
     fn check(&mut self, now_ms: u64, source: &mut dyn Source) -> Result<(), Error> {
-        let is_unusable = self.is_unusable();
-        let Some(session) = self.session.as_mut().filter(|_| !is_unusable) else {
+        if self.is_unusable() {
+            return Ok(());
+        }
+        let Some(session) = &mut self.session else {
             return Ok(());
         };
+        let Some(base) = session.base else {
+            return Ok(());
+        };
+        let timeline = session.timeline;
         let looks_around = now_ms >= self.due.idle_check;
-        let is_due =
-            looks_around || now_ms >= self.due.check && !session.checks.has_reached(session.end);
-        let (timeline, Some(base)) = (session.timeline, session.base.filter(|_| is_due)) else {
+        let has_new_segments = !session.checks.has_reached(session.end);
+        let is_due = looks_around || (has_new_segments && now_ms >= self.due.check);
+        if !is_due {
             return Ok(());
-        };
+        }
         let check = Check {
             archive: &self.archive,
             options: &self.options,
@@ -411,7 +441,7 @@ impl Writer {
         if looks_around {
             self.due.idle_check = now_ms + IDLE_FACTOR * self.options.check_ms();
         }
-        let (end, reason) = match &finding {
+        let (restorable_end, reason) = match &finding {
             None => return Ok(()),
             Some(Finding::Outdated) => {
                 self.finding.get_or_insert((Finding::Outdated, false));
@@ -420,17 +450,14 @@ impl Writer {
             Some(Finding::Missing(end)) => {
                 self.session = None;
                 self.next_base = None;
-                (
-                    *end,
-                    "its newest base snapshot or a later segment is missing or truncated"
-                        .to_owned(),
-                )
+                let reason = "its newest base snapshot or a later segment is missing or truncated";
+                (*end, reason.to_owned())
             }
             Some(Finding::Unusable(reason)) => (Checkpoint::default(), reason.clone()),
         };
         self.archived = Some(Archived {
             timeline: timeline.id,
-            end,
+            end: restorable_end,
             base_time_ms: base.end.time_ms,
         });
         self.finding = finding.map(|finding| (finding, false));
@@ -450,9 +477,12 @@ impl Writer {
         self.notices.push(Notice::Left(timeline, reason));
     }
 
+    /// Publishes the end of the session as the newest restorable moment, provided that the session has a usable base.
     fn update_archived(&mut self) {
-        let session = self.session.as_ref().filter(|_| !self.is_unusable());
-        if let Some((session, base)) = session.and_then(|s| Some((s, s.base?))) {
+        if !self.is_unusable()
+            && let Some(session) = &self.session
+            && let Some(base) = session.base
+        {
             self.archived = Some(Archived {
                 timeline: session.timeline.id,
                 end: session.end,

@@ -54,10 +54,13 @@ impl Directory {
         let entries = ignore_missing(fs::read_dir(&dir)).map_err(failed("list", &dir))?;
         for entry in entries.into_iter().flatten() {
             let entry = entry.map_err(failed("list", &dir))?;
-            if let Some(name) = entry.file_name().to_str().filter(|name| *name > after)
-                && let Some(metadata) =
-                    ignore_missing(fs::metadata(entry.path())).map_err(failed("list", &dir))?
-            {
+            let file_name = entry.file_name();
+            let Some(name) = file_name.to_str().filter(|name| *name > after) else {
+                continue;
+            };
+            // The entry may have been deleted since the directory was read.
+            let metadata = ignore_missing(fs::metadata(entry.path()));
+            if let Some(metadata) = metadata.map_err(failed("list", &dir))? {
                 visit(name, &metadata);
             }
         }
@@ -120,15 +123,16 @@ impl Store for Directory {
 impl Write for FileUpload<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.allowed_bytes == 0 {
-            check_spare_space(self.file.get_ref().path(), 0)
-                .map_err(failed("write", &self.path))?;
+            let temporary_path = self.file.get_ref().path();
+            check_spare_space(temporary_path, 0).map_err(failed("write", &self.path))?;
             self.allowed_bytes = CHECK_STEP_BYTES;
         }
         self.allowed_bytes = self.allowed_bytes.saturating_sub(bytes.len());
-        Ok(self
+        let count = self
             .file
             .write(bytes)
-            .map_err(failed("write", &self.path))?)
+            .map_err(failed("write", &self.path))?;
+        Ok(count)
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -141,25 +145,32 @@ impl Upload for FileUpload<'_> {
         let Self {
             file, path, store, ..
         } = *self;
-        let finish = || {
+        let persist = || {
             let file = file.into_inner()?;
             file.as_file().sync_all()?;
-            store
-                .usage
-                .count_request(file.persist(&path)?.metadata()?.len());
-            path.parent().map_or(Ok(()), |dir| RealDisk.sync_dir(dir))
+            let size_bytes = file.persist(&path)?.metadata()?.len();
+            store.usage.count_request(size_bytes);
+            match path.parent() {
+                Some(dir) => RealDisk.sync_dir(dir),
+                None => Ok(()),
+            }
         };
         store.root.check()?;
-        finish().map_err(failed("write", &path))?;
+        persist().map_err(failed("write", &path))?;
         store.root.check()
     }
 }
 
-/// Removes the remains of crashes, as far as that is possible.
+/// Removes the unfinished files that a crash has left in `dir`. Ignores all errors.
 fn remove_abandoned(dir: &Path) {
-    for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
-        let modified = entry.metadata().and_then(|metadata| metadata.modified());
-        if modified.is_ok_and(|time| time.elapsed().is_ok_and(|age| age > ABANDONED_AFTER)) {
+    let Ok(entries) = fs::read_dir(dir) else {
+        return;
+    };
+    for entry in entries.flatten() {
+        let Ok(modified) = entry.metadata().and_then(|metadata| metadata.modified()) else {
+            continue;
+        };
+        if modified.elapsed().is_ok_and(|age| age > ABANDONED_AFTER) {
             let _ = fs::remove_file(entry.path());
         }
     }

@@ -16,12 +16,15 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
-    /// Returns the last error in the chain of sources, as `kind` unless it is a failure. Those before it only name layers.
+    /// Converts the root cause of an error, because the errors around it only name layers. `kind` wraps its text, unless it is a
+    /// `Failure` already.
     pub(crate) fn of(error: &(dyn Error + 'static), kind: fn(String) -> Self) -> Self {
-        match (error.source(), error.downcast_ref::<Self>()) {
-            (Some(source), _) => Self::of(source, kind),
-            (None, Some(failure)) => failure.clone(),
-            (None, None) => kind(error.to_string()),
+        if let Some(source) = error.source() {
+            return Self::of(source, kind);
+        }
+        match error.downcast_ref::<Self>() {
+            Some(failure) => failure.clone(),
+            None => kind(error.to_string()),
         }
     }
 }

@@ -107,7 +107,8 @@ impl Http {
         }
     }
 
-    /// Sends a request, and returns the head of the response. The server has `silence` for it, and the time for the upload.
+    /// Sends a request, and returns the head of the response. The time limit is `silence`, plus the time that the upload of the body
+    /// takes at the lowest assumed speed.
     pub(crate) async fn send(
         &self,
         mut request: HttpRequest,
@@ -115,6 +116,7 @@ impl Http {
     ) -> Result<Response<Incoming>, Failure> {
         let bytes = request.body().content_length() as u64;
         self.usage.count_request(bytes);
+        // With TLS, the credentials of the proxy are sent when the tunnel is opened.
         if let Some((_, Some(authorization))) = self.connector.proxy_for(request.uri())
             && !is_tls(request.uri())
         {
@@ -141,18 +143,24 @@ impl Http {
         });
         let mut connection = capture_connection(&mut request);
         // The lookup, the dial and the handshakes have their own limits and errors.
-        let late = async {
+        let stalled = async {
             drop(connection.wait_for_connection_metadata().await);
-            while tokio::time::timeout(timeout, progress.notified())
-                .await
-                .is_ok()
-            {}
+            loop {
+                let next_progress = tokio::time::timeout(timeout, progress.notified()).await;
+                if next_progress.is_err() {
+                    break;
+                }
+            }
         };
-        tokio::select! {
-        biased;
-        response = self.client.request(request) => response.map_err(|error| Failure::of(&error, Failure::Transient)),
-        () = late => Err(Failure::Transient(format!("no response within {} s", timeout.as_secs()))),
-        }
+        let response = tokio::select! {
+            biased;
+            response = self.client.request(request) => response,
+            () = stalled => {
+                let text = format!("no response within {} s", timeout.as_secs());
+                return Err(Failure::Transient(text));
+            }
+        };
+        response.map_err(|error| Failure::of(&error, Failure::Transient))
     }
 }
 
@@ -190,13 +198,17 @@ pub(crate) async fn next_piece(
     body: &mut Incoming,
     silence: Duration,
 ) -> Result<Option<Bytes>, Failure> {
-    let frame = tokio::time::timeout(silence, body.frame()).await;
-    let frame =
-        frame.map_err(|_| Failure::Transient("the server stopped sending data".to_owned()))?;
-    let frame = frame
-        .transpose()
-        .map_err(|error| Failure::of(&error, Failure::Transient))?;
-    Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
+    let Ok(next) = tokio::time::timeout(silence, body.frame()).await else {
+        return Err(Failure::Transient(
+            "the server stopped sending data".to_owned(),
+        ));
+    };
+    let Some(frame) = next else {
+        return Ok(None);
+    };
+    let frame = frame.map_err(|error| Failure::of(&error, Failure::Transient))?;
+    // A frame with trailers counts as an empty piece.
+    Ok(Some(frame.into_data().unwrap_or_default()))
 }
 
 /// Reads the whole body of a response that is no object.
@@ -221,6 +233,7 @@ impl Connector {
         self.proxy.as_ref().filter(|_| !is_direct)
     }
 
+    /// Connects to the server of `url`. Through a proxy, plain HTTP goes to the proxy itself, and HTTPS through a `CONNECT` tunnel.
     async fn open(mut self, url: Uri) -> Result<Stream, BoxError> {
         let proxy = self.proxy_for(&url).cloned();
         let is_proxied = proxy.is_some() && !is_tls(&url);
@@ -230,8 +243,10 @@ impl Connector {
             Some((proxy, authorization)) => {
                 // The dial below reuses this answer if the resolver is slow.
                 self.dialer.tcp.resolve(&address_of(&proxy)).await?;
-                let tunnel = Tunnel::new(proxy, self.dialer.clone());
-                let mut tunnel = authorization.into_iter().fold(tunnel, Tunnel::with_auth);
+                let mut tunnel = Tunnel::new(proxy, self.dialer.clone());
+                if let Some(authorization) = authorization {
+                    tunnel = tunnel.with_auth(authorization);
+                }
                 let opened =
                     tokio::time::timeout(self.dialer.timeout, tunnel.call(url.clone())).await;
                 opened.map_err(|_| "the proxy did not open a tunnel in time")??
@@ -239,12 +254,13 @@ impl Connector {
         };
         let socket: Box<dyn Socket> = if is_tls(&url) {
             let host = url.host().unwrap_or_default();
-            let stream = self.tls.connect(host, tcp.into_inner()).await;
-            Box::new(stream.map_err(|error| match error.kind() {
-                // A certificate that is refused stays so.
+            let handshake = self.tls.connect(host, tcp.into_inner()).await;
+            let stream = handshake.map_err(|error| match error.kind() {
+                // A rejected certificate would be rejected again.
                 io::ErrorKind::InvalidData => Failure::Final(go_error_text(&error)),
                 _ => Failure::Transient(go_error_text(&error)),
-            })?)
+            })?;
+            Box::new(stream)
         } else {
             Box::new(tcp.into_inner())
         };
@@ -331,10 +347,11 @@ fn is_tls(url: &Uri) -> bool {
     url.scheme_str() == Some("https")
 }
 
+/// Returns the `Proxy-Authorization` value for the `user:password` in the URL of a proxy, if it has one.
 fn basic_authorization(proxy: &Uri) -> Option<HeaderValue> {
-    let (user, _) = proxy.authority()?.as_str().rsplit_once('@')?;
-    let user: Vec<u8> = percent_decode_str(user).collect();
-    let mut value = HeaderValue::try_from(format!("Basic {}", STANDARD.encode(user))).ok()?;
+    let (user_info, _) = proxy.authority()?.as_str().rsplit_once('@')?;
+    let user_info: Vec<u8> = percent_decode_str(user_info).collect();
+    let mut value = HeaderValue::try_from(format!("Basic {}", STANDARD.encode(user_info))).ok()?;
     value.set_sensitive(true);
     Some(value)
 }

@@ -62,6 +62,7 @@ struct Reader<'a> {
 }
 
 impl S3 {
+    /// Creates the store, without sending a request. `variable` returns the value of an environment variable.
     pub(crate) fn new(
         settings: &Settings,
         bucket: &str,
@@ -112,6 +113,7 @@ impl S3 {
         })
     }
 
+    /// Returns the error of an `action` on `key`. The cause may be a server's text, so it is sanitized and shortened.
     fn failed(&self, action: &str, key: &str, failure: &Failure) -> StoreError {
         let cause = failure.to_string();
         let printable = cause.chars().filter(|c| !c.is_control());
@@ -129,7 +131,8 @@ impl S3 {
         }
     }
 
-    /// Calls `visit` with the names below `dir` that sort after `after`. If it `groups`, a directory is one name that ends in `/`.
+    /// Calls `visit` with the names below `dir` that sort after `after`, and their sizes. With `groups`, the objects in a
+    /// subdirectory are reported as one name that ends in `/`.
     fn visit(
         &self,
         dir: &str,
@@ -183,10 +186,11 @@ impl Store for S3 {
         let mut objects = stream::iter(&keys).map(read).buffered(REQUESTS_MAX);
         let mut results = Vec::new();
         for key in &keys {
+            // The stream yields one object for each key, in the order of the keys.
             let object = self.run(CALL_TIMEOUT, objects.try_next());
             let object = object.map(Option::unwrap_or_default);
             match object.map_err(|failure| self.read_failed(key, &failure)) {
-                // Each of the others would wait as long for the same server.
+                // Each remaining download would wait as long for the same server, so all get this error.
                 Err(error @ StoreError::Failed(_)) => {
                     results.resize(keys.len(), Err(error));
                     break;
@@ -209,7 +213,9 @@ impl Store for S3 {
     fn dirs(&self, dir: &str) -> Result<Vec<String>, StoreError> {
         let mut names = BTreeSet::new();
         self.visit(dir, "", true, &mut |name, _| {
-            names.extend(name.split_once('/').map(|(dir, _)| dir.to_owned()));
+            if let Some((subdir, _)) = name.split_once('/') {
+                names.insert(subdir.to_owned());
+            }
         })?;
         Ok(names.into_iter().collect())
     }
@@ -218,7 +224,8 @@ impl Store for S3 {
         let client = self.client()?;
         for names in names.chunks(DELETIONS_MAX) {
             let mut keys: Vec<_> = names.iter().map(|name| self.key(name)).collect();
-            // Servers without `DeleteObjects` refuse it in many ways. A single deletion then works, or tells the cause.
+            // Servers without `DeleteObjects` refuse it in many ways, so its error is ignored. The keys that it has not deleted
+            // are deleted one by one, which either works or reports the cause.
             let deleted = self.run(CALL_TIMEOUT, delete_objects(client, &keys));
             let deleted = deleted.unwrap_or_default();
             keys.retain(|key| !deleted.contains(key));

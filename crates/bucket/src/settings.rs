@@ -98,16 +98,18 @@ pub(crate) fn given(path: &Path) -> Option<&Path> {
 
 /// Parses the URL of a server. `what` is its name in the error.
 pub(crate) fn server_url(text: &str, what: &str) -> Result<Uri, SettingsError> {
-    let is_sound = |url: &Uri| {
+    let is_valid = |url: &Uri| {
         let authority = url.authority().map_or("", |authority| authority.as_str());
-        let address = authority.rsplit('@').next().unwrap_or_default();
+        let host_and_port = authority.rsplit('@').next().unwrap_or_default();
+        // `Uri` reports no port both if there is none and if it is malformed.
+        let is_port_valid = url.port().is_some() || url.host() == Some(host_and_port);
         matches!(url.scheme_str(), Some("http" | "https"))
             && url.query().is_none()
-            && (url.port().is_some() || url.host() == Some(address))
+            && is_port_valid
             && !text.contains('#')
             && url::Url::parse(text).is_ok()
     };
-    let url = text.parse().ok().filter(is_sound);
+    let url = text.parse().ok().filter(is_valid);
     url.ok_or_else(|| error(format!("{what} must be a URL such as http://HOST:PORT")))
 }
 

@@ -32,15 +32,17 @@ struct Seen {
 }
 
 impl Root {
-    /// Takes a first look, because a member may make its first call much later, when it takes over from another.
+    /// Records the current mount of the directory, because a member may make its first call much later, when it takes over from
+    /// another. That check runs on its own thread, and is awaited for at most [`FIRST_LOOK_MAX`].
     pub(super) fn open(path: PathBuf) -> Arc<Self> {
         let seen = Mutex::default();
         let root = Arc::new(Self { path, seen });
         let shared = Arc::clone(&root);
         let (sender, done) = mpsc::sync_channel(1);
         let builder = thread::Builder::new().name("backup-dir".to_owned());
-        if builder.spawn(move || sender.send(shared.check())).is_ok() {
-            // The first call finds the same error.
+        let has_started = builder.spawn(move || sender.send(shared.check())).is_ok();
+        if has_started {
+            // The result is not needed, because the first call finds the same error.
             let _ = done.recv_timeout(FIRST_LOOK_MAX);
         }
         root
@@ -58,21 +60,25 @@ impl Root {
                 "the directory {path} {what}; mount it again, or restart the member if the change is intended"
             )))
         };
-        let before = self.seen().clone();
+        let previous = self.seen().clone();
         // With the dot, a file in its place is an error.
-        let found = ignore_missing(fs::metadata(self.path.join(".")));
-        let Some(found) = found.map_err(failed("open", &self.path))? else {
-            return before.map_or(Ok(()), |_| gone("has vanished"));
+        let metadata = ignore_missing(fs::metadata(self.path.join(".")));
+        let Some(metadata) = metadata.map_err(failed("open", &self.path))? else {
+            return match previous {
+                Some(_) => gone("has vanished"),
+                None => Ok(()),
+            };
         };
-        let id = (found.dev(), found.ino());
-        if before.as_ref().is_some_and(|before| before.id == id) {
+        let id = (metadata.dev(), metadata.ino());
+        if previous.as_ref().is_some_and(|previous| previous.id == id) {
             return Ok(());
         }
-        let real = fs::canonicalize(&self.path).map_err(failed("open", &self.path))?;
+        // The directory is new, or its numbers have changed. A remount changes them too, so the mounts are compared.
+        let canonical = fs::canonicalize(&self.path).map_err(failed("open", &self.path))?;
         let table = fs::read("/proc/self/mountinfo").unwrap_or_default();
-        let mount = mount_of(&real, &String::from_utf8_lossy(&table));
-        let mount = mount.unwrap_or_else(|| found.dev().to_string());
-        if before.is_some_and(|before| before.mount != mount) {
+        let mount = mount_of(&canonical, &String::from_utf8_lossy(&table));
+        let mount = mount.unwrap_or_else(|| metadata.dev().to_string());
+        if previous.is_some_and(|previous| previous.mount != mount) {
             return gone("is now on a different file system");
         }
         *self.seen() = Some(Seen { id, mount });
@@ -90,11 +96,15 @@ impl Root {
         for name in dir {
             let path = parent.join(name);
             if !path.is_dir() {
-                match DirBuilder::new().mode(0o700).create(&path) {
-                    Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
-                    _ => RealDisk.sync_dir(&parent),
+                let created = DirBuilder::new().mode(0o700).create(&path);
+                if let Err(error) = created
+                    && error.kind() != io::ErrorKind::AlreadyExists
+                {
+                    return Err(failed("create", &path)(error));
                 }
-                .map_err(failed("create", &path))?;
+                RealDisk
+                    .sync_dir(&parent)
+                    .map_err(failed("create", &path))?;
             }
             parent = path;
         }
@@ -109,15 +119,21 @@ impl Root {
 /// Returns the fields of the mount of `path` that stay the same with a remount. `table` has the format of `mountinfo` in proc(5).
 fn mount_of(path: &Path, table: &str) -> Option<String> {
     let mounts = table.lines().filter_map(|line| {
-        let (place, origin) = line.split_once(" - ")?;
-        let mut place = place.split(' ').skip(3);
-        let mut origin = origin.split(' ');
-        let fields = [place.next()?, place.next()?, origin.next()?, origin.next()?];
-        let point = fields[1].replace("\\040", " ").replace("\\134", "\\");
+        let (mount_fields, file_system_fields) = line.split_once(" - ")?;
+        // Skip the mount ID, the parent ID and the device numbers.
+        let mut mount_fields = mount_fields.split(' ').skip(3);
+        let root = mount_fields.next()?;
+        let escaped_point = mount_fields.next()?;
+        let mut file_system_fields = file_system_fields.split(' ');
+        let file_system_type = file_system_fields.next()?;
+        let source = file_system_fields.next()?;
+        // The kernel escapes spaces and backslashes in octal.
+        let point = escaped_point.replace("\\040", " ").replace("\\134", "\\");
+        let fields = [root, escaped_point, file_system_type, source];
         path.starts_with(&point).then_some((point.len(), fields))
     });
-    // Of several mounts at one point, the last one is on top.
-    let (_, fields) = mounts.max_by_key(|(len, _)| *len)?;
+    // The longest mount point wins. Of several mounts at one point, the last one is on top.
+    let (_, fields) = mounts.max_by_key(|(point_len, _)| *point_len)?;
     Some(fields.join(" "))
 }
 

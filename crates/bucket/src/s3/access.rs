@@ -55,7 +55,9 @@ struct CredentialClient {
     silence: Duration,
 }
 
-/// Returns the access, or the error of all calls if there are no credentials. A source of credentials has `silence` to respond.
+/// Builds the access to a bucket from the settings and the environment. A source of credentials has `silence` to respond.
+///
+/// The outer error is an invalid setting. The inner one means that there are no credentials, and is returned by every later call.
 pub(super) fn read(
     settings: &Settings,
     bucket: &str,
@@ -85,14 +87,14 @@ pub(super) fn read(
     let http = Http::new(tls.clone(), proxy, silence, Arc::clone(usage));
 
     let builder = variables.builder()?.with_bucket_name(bucket);
-    let has = |names: [&str; 2]| names.iter().all(|name| variables.get(name).is_some());
-    let (builder, source) = if has(["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"]) {
+    let are_set = |names: [&str; 2]| names.iter().all(|name| variables.get(name).is_some());
+    let (builder, credentials_http) = if are_set(["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"]) {
         (builder, http.clone())
-    } else if has(["AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"]) {
+    } else if are_set(["AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"]) {
         let sts = variables.sts_url(endpoint.as_ref(), &region)?;
         (builder.with_config(Key::StsEndpoint, sts), http.clone())
     } else if settings.instance_credentials {
-        // These come from this machine, under whatever address.
+        // Instance credentials come from this machine, whatever its address is, so they bypass the proxy.
         (builder, Http::new(tls, None, silence, Arc::clone(usage)))
     } else {
         return Ok(Err(StoreError::Failed(NO_CREDENTIALS.to_owned())));
@@ -103,16 +105,18 @@ pub(super) fn read(
         ..RetryConfig::default()
     };
     let builder = builder.with_http_connector(CredentialClient {
-        http: source,
+        http: credentials_http,
         silence,
     });
+    // This store is built only for its credential provider.
     let store = builder.with_retry(retry).build();
+    let store = store.map_err(|e| error(e.to_string()))?;
     Ok(Ok(Access {
         http,
         bucket_url,
         region,
         kms_key: settings.kms_key.clone(),
-        credentials: Arc::clone(store.map_err(|e| error(e.to_string()))?.credentials()),
+        credentials: Arc::clone(store.credentials()),
     }))
 }
 
@@ -128,6 +132,7 @@ impl Variables<'_> {
         given.or_else(|| names.iter().find_map(|name| self.get(name)))
     }
 
+    /// Returns a builder with the values of [`VARIABLES`]. All but file names must be printable.
     fn builder(&self) -> Result<AmazonS3Builder, SettingsError> {
         let mut builder = AmazonS3Builder::new();
         for (name, key) in VARIABLES {

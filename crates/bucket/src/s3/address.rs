@@ -11,15 +11,16 @@ pub(super) fn bucket_url(
     bucket: &str,
     is_virtual_hosted: bool,
 ) -> Result<Url, SettingsError> {
-    let mut url = endpoint
-        .cloned()
-        .map_or_else(|| amazon_url("s3", region), Ok)?;
+    let mut url = match endpoint {
+        Some(endpoint) => endpoint.clone(),
+        None => amazon_url("s3", region)?,
+    };
     if is_virtual_hosted {
-        let host = url.domain().map(|domain| format!("{bucket}.{domain}"));
-        let named = host.and_then(|host| url.set_host(Some(&host)).ok());
-        named.ok_or_else(|| {
-            error("--backup-virtual-hosted requires an endpoint with a host name")
-        })?;
+        let no_host_name =
+            || error("--backup-virtual-hosted requires an endpoint with a host name");
+        let domain = url.domain().ok_or_else(no_host_name)?;
+        let host = format!("{bucket}.{domain}");
+        url.set_host(Some(&host)).map_err(|_| no_host_name())?;
     } else {
         url.set_path(&format!("{}/{bucket}", url.path().trim_end_matches('/')));
     }
@@ -55,6 +56,7 @@ fn amazon_url(service: &str, region: &str) -> Result<Url, SettingsError> {
     url.map_err(|_| error(format!("{region:?} is not a valid region")))
 }
 
+/// Returns true if the URL is an endpoint of Amazon S3.
 fn is_amazon(url: &Url) -> bool {
     let host = url.domain().unwrap_or_default();
     // Machines and load balancers of Amazon's customers have names in these domains too.

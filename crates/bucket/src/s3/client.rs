@@ -113,7 +113,7 @@ impl Client {
         }
     }
 
-    /// Repeats a request until `understand` takes its response.
+    /// Sends a request with retries. `understand` parses the response, and returns `None` if it is an error or unexpected.
     pub(super) async fn call<T>(
         &self,
         request: &Request,
@@ -143,11 +143,13 @@ impl Client {
         }
     }
 
-    /// Sends a request once, and returns the head of a response with a status of success.
+    /// Sends a request without retries, but follows safe redirects. Returns the head of a response with a status of success.
     pub(super) async fn send(&self, request: &Request) -> Result<Response<Incoming>, Failure> {
         let mut url = self.access.bucket_url.clone();
-        url.set_path(&[url.path().trim_end_matches('/'), &request.path].concat());
-        url.set_query(Some(request.query.join("&").as_str()).filter(|query| !query.is_empty()));
+        let path = [url.path().trim_end_matches('/'), &request.path].concat();
+        url.set_path(&path);
+        let query = request.query.join("&");
+        url.set_query((!query.is_empty()).then_some(&query));
         for _ in 0..=REDIRECTS_MAX {
             let signed = self.sign(request, &url).await?;
             let response = self.access.http.send(signed, self.limits().silence).await?;
@@ -159,9 +161,12 @@ impl Client {
                 response.status(),
                 StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT
             );
-            match header(&response, LOCATION).and_then(|location| url.join(location).ok()) {
-                Some(to) if keeps_method && may_follow(&url, &to, &request.path) => url = to,
-                to => return Err(self.failure(&response, to)),
+            let location = header(&response, LOCATION).and_then(|location| url.join(location).ok());
+            match location {
+                Some(target) if keeps_method && may_follow(&url, &target, &request.path) => {
+                    url = target
+                }
+                _ => return Err(self.failure(&response, location)),
             }
         }
         Err(Failure::Final("too many redirects".to_owned()))
@@ -181,29 +186,35 @@ impl Client {
             self.has_answered.store(true, Ordering::Relaxed);
         }
         let status = response.status();
-        let region = header(response, "x-amz-bucket-region").filter(|r| *r != self.access.region);
-        match (status.as_u16(), region, location) {
-            (300..=400, Some(region), _) => Failure::Final(format!(
+        let other_region =
+            header(response, "x-amz-bucket-region").filter(|region| *region != self.access.region);
+        let may_be_wrong_region = status.is_redirection() || status == StatusCode::BAD_REQUEST;
+        if may_be_wrong_region && let Some(region) = other_region {
+            return Failure::Final(format!(
                 "the bucket is in region {region} (set --backup-region); {}",
                 refusal(response)
-            )),
-            (300..400, _, Some(to)) => Failure::Final(format!(
-                "not following the redirect ({status}) to {}; check --backup-endpoint",
-                to.origin().ascii_serialization()
-            )),
-            _ => refusal(response),
+            ));
         }
+        if status.is_redirection()
+            && let Some(target) = location
+        {
+            return Failure::Final(format!(
+                "not following the redirect ({status}) to {}; check --backup-endpoint",
+                target.origin().ascii_serialization()
+            ));
+        }
+        refusal(response)
     }
 
+    /// Fetches the credentials, and builds the HTTP request for `url` with Amazon's Signature Version 4.
     async fn sign(&self, request: &Request, url: &Url) -> Result<HttpRequest, Failure> {
         let credential = self.access.credentials.get_credential().await;
         let credential = credential.map_err(|error| match Failure::of(&error, Failure::Final) {
             Failure::Transient(why) => Failure::Transient(format!("cannot get credentials: {why}")),
             why => Failure::Final(format!("cannot get credentials: {why}")),
         })?;
-        if !is_printable(&credential.key_id)
-            || !credential.token.as_deref().is_none_or(is_printable)
-        {
+        let is_token_printable = credential.token.as_deref().is_none_or(is_printable);
+        if !is_printable(&credential.key_id) || !is_token_printable {
             return Err(Failure::Final("the credentials are malformed".to_owned()));
         }
         let mut builder = http::Request::builder()

@@ -39,7 +39,7 @@ impl<'a> Download<'a> {
         })
     }
 
-    /// Returns the next bytes, at least one, or `None` at the end of the object.
+    /// Returns the next bytes, at least one, or `None` at the end of the object. After a transient failure it resumes the download.
     pub(super) async fn next_piece(&mut self) -> Result<Option<Bytes>, Failure> {
         let mut attempts = None;
         let mut result = self.receive().await;
@@ -59,16 +59,18 @@ impl<'a> Download<'a> {
         Ok(bytes.into())
     }
 
+    /// Returns the next new bytes of the current response, or `None` at the end of the object.
     async fn receive(&mut self) -> Result<Option<Bytes>, Failure> {
         while self.done_bytes < self.body.size_bytes {
             let piece = next_piece(&mut self.body.pieces, self.client.limits().silence).await?;
-            let cut = || Failure::Transient("the response is truncated".to_owned());
-            let mut piece = piece.ok_or_else(cut)?;
+            let truncated = || Failure::Transient("the response is truncated".to_owned());
+            let mut piece = piece.ok_or_else(truncated)?;
             // A server that ignores the range sends the known bytes again.
-            let known = usize::try_from(self.done_bytes - self.body.offset).unwrap_or(usize::MAX);
+            let bytes_to_skip =
+                usize::try_from(self.done_bytes - self.body.offset).unwrap_or(usize::MAX);
             self.body.offset += piece.len() as u64;
-            if known < piece.len() {
-                piece.advance(known);
+            if bytes_to_skip < piece.len() {
+                piece.advance(bytes_to_skip);
                 self.done_bytes = self.body.offset;
                 return Ok(Some(piece));
             }
@@ -76,6 +78,7 @@ impl<'a> Download<'a> {
         Ok(None)
     }
 
+    /// Requests the rest of the object, and returns its next bytes. Fails if the object has changed.
     async fn resume(&mut self) -> Result<Option<Bytes>, Failure> {
         let request = Request::new(Method::GET, &self.key)
             .header("range", &format!("bytes={}-", self.done_bytes))
@@ -95,28 +98,30 @@ impl Body {
     /// Takes a response to the request for the bytes from `start` on.
     fn of(response: Response<Incoming>, start: u64) -> Result<Self, Failure> {
         let status = response.status();
-        let span = match status {
+        let unexpected = || not_understood(status);
+        let offset_and_size = match status {
             StatusCode::OK => {
-                header(&response, CONTENT_LENGTH).and_then(|len| Some((0, len.parse().ok()?)))
+                let size_bytes = header(&response, CONTENT_LENGTH).and_then(|len| len.parse().ok());
+                size_bytes.map(|size_bytes| (0, size_bytes))
             }
             StatusCode::PARTIAL_CONTENT => {
                 header(&response, CONTENT_RANGE).and_then(start_and_size)
             }
             _ => None,
         };
+        let (offset, size_bytes) = offset_and_size.ok_or_else(unexpected)?;
+        let entity_tag = header(&response, ETAG).ok_or_else(unexpected)?.to_owned();
         // The page of a proxy would pass for a damaged object.
-        let is_page = header(&response, CONTENT_TYPE).is_some_and(|kind| kind.contains("html"));
-        match (span, header(&response, ETAG).map(str::to_owned)) {
-            (Some((offset, size_bytes)), Some(entity_tag)) if offset <= start && !is_page => {
-                Ok(Self {
-                    pieces: response.into_body(),
-                    offset,
-                    size_bytes,
-                    entity_tag,
-                })
-            }
-            _ => Err(not_understood(status)),
+        let is_html = header(&response, CONTENT_TYPE).is_some_and(|kind| kind.contains("html"));
+        if offset > start || is_html {
+            return Err(unexpected());
         }
+        Ok(Self {
+            pieces: response.into_body(),
+            offset,
+            size_bytes,
+            entity_tag,
+        })
     }
 }
 

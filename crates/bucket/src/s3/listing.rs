@@ -55,6 +55,7 @@ impl<'a> Listing<'a> {
         Ok(Some(names))
     }
 
+    /// Returns the request for the next page, or `None` after the last one.
     fn request(&self) -> Option<Request> {
         let after = match self.after.as_str() {
             "" => String::new(),
@@ -74,11 +75,16 @@ impl<'a> Listing<'a> {
             ("prefix", self.prefix),
             ("start-after", &after),
         ];
-        let given = parameters.iter().filter(|(_, value)| !value.is_empty());
-        let request = Request::new(Method::GET, "");
-        Some(given.fold(request, |request, (name, value)| request.query(name, value)))
+        let mut request = Request::new(Method::GET, "");
+        for (name, value) in parameters {
+            if !value.is_empty() {
+                request = request.query(name, value);
+            }
+        }
+        Some(request)
     }
 
+    /// Returns the objects and directories of a page that sort after `self.after`, without the prefix, and with their sizes.
     fn wanted_names(&self, page: &Page) -> Result<Vec<(String, u64)>, Failure> {
         let objects = page
             .contents
@@ -97,29 +103,37 @@ impl<'a> Listing<'a> {
         Ok(names)
     }
 
+    /// Decides how the page after `page` is requested: by its token, or else by the last of its wanted `names`. Fails if the listing
+    /// is truncated and neither way works.
     fn advance(&mut self, page: &Page, names: &[(String, u64)]) -> Result<(), Failure> {
+        // A first page may have no wanted name, because a server without tokens also ignores `start-after`.
+        let has_progress = !names.is_empty() || (self.pages == 0 && !self.after.is_empty());
+        self.pages += 1;
+        let may_continue = self.pages < PAGES_MAX;
+
         let token = &page.next_continuation_token;
         let is_token_old = matches!(&self.next, Next::Token(sent) if sent == token);
+        if may_continue && !token.is_empty() && !is_token_old {
+            self.next = Next::Token(token.clone());
+            return Ok(());
+        }
+        if !page.is_truncated {
+            self.next = Next::End;
+            return Ok(());
+        }
+
         // The last name tells where to go on only if the server lists in order.
         let is_sorted = page.contents.is_sorted_by_key(|object| &object.key)
             && page.common_prefixes.is_sorted_by_key(|dir| &dir.prefix);
-        // A first page may have no wanted name, because such a server also ignores `start-after`.
-        let has_progress = !names.is_empty() || (self.pages == 0 && !self.after.is_empty());
-        self.pages += 1;
-        self.next = match (page.is_truncated, token.is_empty()) {
-            (_, false) if !is_token_old && self.pages < PAGES_MAX => Next::Token(token.clone()),
-            (false, _) => Next::End,
-            (true, true) if is_sorted && has_progress && self.pages < PAGES_MAX => {
-                if let Some((last, _)) = names.iter().max() {
-                    self.after.clone_from(last);
-                }
-                Next::Marker
-            }
-            (true, _) => {
-                let text = "the server truncated the listing and did not continue it";
-                return Err(Failure::Final(text.to_owned()));
-            }
-        };
+        let can_use_marker = may_continue && token.is_empty() && is_sorted && has_progress;
+        if !can_use_marker {
+            let text = "the server truncated the listing and did not continue it";
+            return Err(Failure::Final(text.to_owned()));
+        }
+        if let Some((last, _)) = names.iter().max() {
+            self.after.clone_from(last);
+        }
+        self.next = Next::Marker;
         Ok(())
     }
 }

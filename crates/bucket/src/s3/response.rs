@@ -118,6 +118,7 @@ pub(super) fn refusal(response: &Response<Vec<u8>>) -> Failure {
     let text = format!("the server returned {code}: {message}");
     match status.as_u16() {
         404 if code == "NoSuchKey" => Failure::NoSuchKey,
+        // Timeouts, throttling and server errors may pass, except for 501 Not Implemented.
         408 | 429 | 500 | 502.. => Failure::Transient(text),
         _ if TRANSIENT_CODES.contains(&code.as_str()) => Failure::Transient(text),
         _ => Failure::Final(text),

@@ -48,6 +48,7 @@ impl<'a> S3Upload<'a> {
         }
     }
 
+    /// Sends a request of this upload. After one has failed, all later ones fail with its error.
     fn call<T>(
         &mut self,
         request: &Request,
@@ -63,22 +64,29 @@ impl<'a> S3Upload<'a> {
         result.inspect_err(|error| self.error = Some(error.clone()))
     }
 
+    /// Begins a multipart upload, and returns its id.
     fn initiate(&mut self) -> Result<String, StoreError> {
-        let request = self.client.creation(Method::POST, &self.key);
-        let id = self.call(
-            &request.query("uploads", ""),
-            |response| match Document::of(response)? {
-                Document::InitiateMultipartUploadResult(result) => {
-                    Some(result.upload_id).filter(|id| !id.is_empty())
-                }
-                _ => None,
-            },
-        )?;
-        Ok(self.id.insert(id).clone())
+        let request = self
+            .client
+            .creation(Method::POST, &self.key)
+            .query("uploads", "");
+        let upload_id_of = |response: &Response<_>| match Document::of(response)? {
+            Document::InitiateMultipartUploadResult(result) if !result.upload_id.is_empty() => {
+                Some(result.upload_id)
+            }
+            _ => None,
+        };
+        let id = self.call(&request, upload_id_of)?;
+        self.id = Some(id.clone());
+        Ok(id)
     }
 
+    /// Sends the buffer as the next part. The first part begins the multipart upload.
     fn send_part(&mut self) -> Result<(), StoreError> {
-        let id = self.id.clone().map_or_else(|| self.initiate(), Ok)?;
+        let id = match &self.id {
+            Some(id) => id.clone(),
+            None => self.initiate()?,
+        };
         let request = Request::new(Method::PUT, &self.key)
             .query("partNumber", &(self.parts.len() + 1).to_string())
             .query("uploadId", &id)
@@ -88,6 +96,7 @@ impl<'a> S3Upload<'a> {
         Ok(())
     }
 
+    /// Joins the parts of a multipart upload, which makes the object appear.
     fn complete(&mut self, id: &str) -> Result<(), StoreError> {
         let mut body = format!("<CompleteMultipartUpload xmlns=\"{NAMESPACE}\">");
         for (number, tag) in (1_u32..).zip(&self.parts) {
@@ -99,12 +108,9 @@ impl<'a> S3Upload<'a> {
         }
         let request = Request::new(Method::POST, &self.key).query("uploadId", id);
         let request = request.xml(body + "</CompleteMultipartUpload>");
-        self.call(&request, |response| {
-            matches!(
-                Document::of(response)?,
-                Document::CompleteMultipartUploadResult {}
-            )
-            .then_some(())
+        self.call(&request, |response| match Document::of(response)? {
+            Document::CompleteMultipartUploadResult {} => Some(()),
+            _ => None,
         })?;
         self.id = None;
         Ok(())

@@ -44,7 +44,8 @@ pub(crate) fn parse(text: &str) -> Result<(AuthToken, Option<JwtConfig>), Error>
     let mut options = BTreeMap::new();
     for option in parts {
         let (name, value) = option.split_once('=').ok_or_else(invalid)?;
-        if value.contains('=') || options.insert(name, value).is_some() {
+        let is_duplicate = options.insert(name, value).is_some();
+        if is_duplicate || value.contains('=') {
             return Err(invalid());
         }
     }
@@ -54,9 +55,10 @@ pub(crate) fn parse(text: &str) -> Result<(AuthToken, Option<JwtConfig>), Error>
         "jwt" => {}
         _ => return Err(invalid()),
     }
+    // Each known option is removed from the map, so that the unknown ones remain.
     let mut take = |name| options.remove(name).filter(|value| !value.is_empty());
-    let ttl = take("ttl").map(|text| parse_duration(text.as_bytes()));
-    let ttl = ttl
+    let ttl = take("ttl")
+        .map(|text| parse_duration(text.as_bytes()))
         .transpose()
         .map_err(|why| Error::Invalid(format!("{}: {why}", invalid())))?;
     let jwt = JwtConfig {

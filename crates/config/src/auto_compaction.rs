@@ -34,6 +34,7 @@ impl AutoCompaction {
         };
         let retention = if retention.is_empty() { "0" } else { retention };
         let periodic = mode == "periodic";
+        // The amount is in nanoseconds in periodic mode, and a number of revisions otherwise.
         let amount = match retention.parse::<i64>() {
             Ok(count) if count >= 0 && periodic => count
                 .checked_mul(NANOS_PER_HOUR)

@@ -82,15 +82,18 @@ pub struct BackupOptions {
 }
 
 impl BackupOptions {
-    /// Returns `None` without `backup-url`.
+    /// Reads and checks the flags of the backup. Returns `None` without `backup-url`.
     pub(crate) fn from_flags(flags: &FlagSet) -> Result<Option<Self>, Error> {
         let text = |name| flags.text(name).to_owned();
         let period = |name| Some(duration(flags, name)).filter(|time| !time.is_zero());
-        let time = Some(flags.text("backup-restore-time")).filter(|text| !text.is_empty());
-        let restore_time_ms = time.map(|text| {
-            parse_moment(text)
-                .map_err(|why| Error::Invalid(format!("--backup-restore-time {text:?}: {why}")))
-        });
+        let restore_time_ms = match flags.text("backup-restore-time") {
+            "" => None,
+            text => {
+                let invalid =
+                    |why| Error::Invalid(format!("--backup-restore-time {text:?}: {why}"));
+                Some(parse_moment(text).map_err(invalid)?)
+            }
+        };
         let revision = i64::try_from(flags.uint("backup-restore-revision")).unwrap_or(i64::MAX);
         let options = Self {
             url: text("backup-url"),
@@ -109,26 +112,30 @@ impl BackupOptions {
             guards: flags.bool("backup-guard"),
             restore_timeline: text("backup-restore-timeline"),
             restore_revision: Some(revision).filter(|revision| *revision > 0),
-            restore_time_ms: restore_time_ms.transpose()?,
+            restore_time_ms,
             rehearsal_interval: period("backup-rehearsal-interval"),
             rehearsal_dir: text("backup-rehearsal-dir").into(),
         };
         let invalid = |text: &str| Err(Error::Invalid(text.to_owned()));
-        match options.url.is_empty() {
-            true if options.restores => invalid("--backup-restore requires --backup-url"),
-            true if options.guards => invalid("--backup-guard requires --backup-url"),
-            true if options.rehearsal_interval.is_some() => {
-                invalid("--backup-rehearsal-interval requires --backup-url")
+        if options.url.is_empty() {
+            if options.restores {
+                return invalid("--backup-restore requires --backup-url");
             }
-            true => Ok(None),
-            false if options.restore_revision.is_some() && options.restore_time_ms.is_some() => {
-                invalid("set --backup-restore-revision or --backup-restore-time, not both")
+            if options.guards {
+                return invalid("--backup-guard requires --backup-url");
             }
-            false if options.interval < INTERVAL_MIN => {
-                invalid("--backup-interval must be at least 100ms")
+            if options.rehearsal_interval.is_some() {
+                return invalid("--backup-rehearsal-interval requires --backup-url");
             }
-            false => Ok(Some(options)),
+            return Ok(None);
         }
+        if options.restore_revision.is_some() && options.restore_time_ms.is_some() {
+            return invalid("set --backup-restore-revision or --backup-restore-time, not both");
+        }
+        if options.interval < INTERVAL_MIN {
+            return invalid("--backup-interval must be at least 100ms");
+        }
+        Ok(Some(options))
     }
 
     /// Returns true if a restore has a timeline, a revision or a time.
@@ -156,13 +163,15 @@ impl Config {
 
 /// Parses a duration of Go, which may begin with whole days, into nanoseconds. `none` is 0.
 pub(crate) fn parse_period(text: &str) -> Option<i64> {
-    let (days, rest) = match text.split_once('d') {
-        _ if text == "none" => (0, "0"),
+    if text == "none" {
+        return Some(0);
+    }
+    let (days, remainder) = match text.split_once('d') {
         Some((days, "")) => (days.parse::<u32>().ok()?, "0"),
-        Some((days, rest)) => (days.parse().ok()?, rest),
+        Some((days, remainder)) => (days.parse().ok()?, remainder),
         None => (0, text),
     };
-    let nanos = parse_duration(rest).ok().filter(|nanos| *nanos >= 0)?;
+    let nanos = parse_duration(remainder).ok().filter(|nanos| *nanos >= 0)?;
     DAY_NANOS.checked_mul(days.into())?.checked_add(nanos)
 }
 

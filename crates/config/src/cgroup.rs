@@ -75,19 +75,26 @@ impl Mount {
         let (mount, file_system) = line.split_once(" - ")?;
         let mut file_system = file_system.split(' ');
         let kind = file_system.next()?;
-        let options = file_system.nth(1)?;
+        let _source = file_system.next()?;
+        let options = file_system.next()?;
         let is_v2 = kind == "cgroup2";
+        let is_v1_memory = kind == "cgroup" && has_memory(options);
+        if !is_v2 && !is_v1_memory {
+            return None;
+        }
+        // The paths follow the mount ID, the parent ID and the device numbers. Spaces and backslashes are escaped in octal.
         let unescape = |path: &str| path.replace("\\040", " ").replace("\\134", "\\").into();
         let mut paths = mount.split(' ').skip(3).map(unescape);
         let root = paths.next()?;
         let point = paths.next()?;
-        (is_v2 || kind == "cgroup" && has_memory(options)).then_some(Self { root, point, is_v2 })
+        Some(Self { root, point, is_v2 })
     }
 
     /// Returns the path of the process's group below the mounted one. `groups` is the text of `/proc/self/cgroup`.
     fn own_group<'a>(&self, groups: &'a str) -> Option<&'a Path> {
         let group = groups.lines().find_map(|line| {
-            let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
+            let (_hierarchy_id, fields) = line.split_once(':')?;
+            let (controllers, path) = fields.split_once(':')?;
             let is_ours = if self.is_v2 {
                 controllers.is_empty()
             } else {
@@ -111,15 +118,15 @@ impl Mount {
             paths.extend(names.iter().map(|name| folder.join(name)));
         }
         // Only the machine's root group has a release agent. It has no limit, and its statistics can take long.
-        let own = self.point.join(group);
-        if !self.is_v2 && !own.join("release_agent").exists() {
-            paths.push(own.join("memory.stat"));
+        let group_folder = self.point.join(group);
+        if !self.is_v2 && !group_folder.join("release_agent").exists() {
+            paths.push(group_folder.join("memory.stat"));
         }
         let limit = |path: &PathBuf| parse_limit(&read_text(path));
         paths.iter().filter_map(limit).min()
     }
 
-    /// Source: Linux `Documentation/accounting/psi.rst`.
+    /// Reads the memory use and the total stall time of the process's group. Source: Linux `Documentation/accounting/psi.rst`.
     fn pressure(&self, groups: &str) -> Option<Pressure> {
         let folder = self.point.join(self.own_group(groups)?);
         let used_bytes = read_text(&folder.join("memory.current"))
@@ -128,7 +135,8 @@ impl Mount {
             .ok()?;
         let stalls = read_text(&folder.join("memory.pressure"));
         let of_some_tasks = stalls.lines().find(|line| line.starts_with("some "))?;
-        let stalled_us = of_some_tasks.split_once("total=")?.1.parse().ok()?;
+        let (_, total) = of_some_tasks.split_once("total=")?;
+        let stalled_us = total.parse().ok()?;
         Some(Pressure {
             stalled_us,
             used_bytes,

@@ -22,7 +22,7 @@ impl Config {
     pub fn startup_record(&self, member_initialized: bool) -> Record {
         let cpus = available_parallelism().map_or(1, |count| count.get() as u64);
         let wal_dir = self.wal_dir.clone().unwrap_or_default();
-        let unread = |text: &str| {
+        let unless_initialized = |text: &str| {
             if member_initialized {
                 String::new()
             } else {
@@ -76,9 +76,12 @@ impl Config {
             .text("local-address", local_address)
             .list("cors", self.cors.clone())
             .list("host-whitelist", self.host_whitelist.clone())
-            .text("initial-cluster", unread(&self.initial_cluster))
+            .text("initial-cluster", unless_initialized(&self.initial_cluster))
             .text("initial-cluster-state", state)
-            .text("initial-cluster-token", unread(&self.initial_cluster_token));
+            .text(
+                "initial-cluster-token",
+                unless_initialized(&self.initial_cluster_token),
+            );
         self.add_limits(record)
     }
 

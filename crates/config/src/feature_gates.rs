@@ -144,14 +144,14 @@ impl FeatureGates {
 
     /// Returns the name, the stage as etcd prints it, and the state of each gate, including `AllAlpha` and `AllBeta`.
     pub fn stages(&self) -> impl Iterator<Item = (&'static str, &'static str, bool)> + '_ {
-        let all = [(ALL_ALPHA, Stage::Alpha), (ALL_BETA, Stage::Beta)];
-        let set = |name| self.set.get(name).copied().unwrap_or(false);
-        let rows = ROWS
+        let groups = [(ALL_ALPHA, Stage::Alpha), (ALL_BETA, Stage::Beta)].map(|(name, stage)| {
+            let is_on = self.set.get(name).copied().unwrap_or(false);
+            (name, stage.name(), is_on)
+        });
+        let gates = ROWS
             .iter()
             .map(|row| (row.name, row.stage.name(), self.state(row)));
-        all.into_iter()
-            .map(move |(name, stage)| (name, stage.name(), set(name)))
-            .chain(rows)
+        groups.into_iter().chain(gates)
     }
 
     /// Checks that no gate is on without the gates that it requires.
@@ -172,15 +172,14 @@ impl FeatureGates {
 
     /// Returns true if a gate was set, and that cannot have happened through `AllAlpha` or `AllBeta`.
     pub(crate) fn is_set_by_name(&self, name: &str) -> bool {
-        let is_beta = |row: &GateRow| row.name == name && row.stage == Stage::Beta;
-        let all = if ROWS.iter().any(is_beta) {
-            ALL_BETA
-        } else {
-            ALL_ALPHA
+        let Some(state) = self.set.get(name) else {
+            return false;
         };
-        self.set
-            .get(name)
-            .is_some_and(|state| self.set.get(all) != Some(state))
+        let is_beta = ROWS
+            .iter()
+            .any(|row| row.name == name && row.stage == Stage::Beta);
+        let group = if is_beta { ALL_BETA } else { ALL_ALPHA };
+        self.set.get(group) != Some(state)
     }
 
     /// Returns true if the gate is on: its set value, or else its default.

@@ -201,6 +201,7 @@ pub(crate) fn sorted(mut list: Vec<String>) -> Vec<String> {
     list
 }
 
+/// Parses an unsigned integer of up to 32 bits. The error has the text of Go's `strconv.ParseUint`.
 fn parse_uint32(text: &str) -> Result<u64, String> {
     let value = go_values::parse_uint(text).and_then(|value| {
         if u32::try_from(value).is_ok() {

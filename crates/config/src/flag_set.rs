@@ -66,13 +66,14 @@ impl FlagSet {
         let mut args = args.iter();
         while let Some(arg) = args.next() {
             let Some(name) = flag_name(arg)? else {
-                let left = if arg == "--" { args.next() } else { Some(arg) };
-                return match left {
+                // The flags end here, and no positional argument is allowed.
+                let positional = if arg == "--" { args.next() } else { Some(arg) };
+                return match positional {
                     None => Ok(Parsed::Flags),
-                    Some(left) => Err(Error::Invalid(format!("{left:?} is not a valid flag"))),
+                    Some(word) => Err(Error::Invalid(format!("{word:?} is not a valid flag"))),
                 };
             };
-            let (name, mut value) = match name.split_once('=') {
+            let (name, inline_value) = match name.split_once('=') {
                 Some((name, value)) => (name, Some(value)),
                 None => (name, None),
             };
@@ -84,11 +85,9 @@ impl FlagSet {
                     "flag provided but not defined: -{name}"
                 )));
             };
-            if value.is_none() && flag.kind.needs_no_value() {
-                value = Some("true");
-            }
-            let value = match value {
+            let value = match inline_value {
                 Some(value) => value,
+                None if flag.kind.needs_no_value() => "true",
                 None => args
                     .next()
                     .ok_or_else(|| Error::Usage(format!("flag needs an argument: -{name}")))?,
@@ -117,19 +116,20 @@ impl FlagSet {
         notices: &mut Vec<Record>,
     ) -> Result<(), Error> {
         let mut used = Vec::new();
+        // An invalid value is reported only at the end, because a shadowed variable takes precedence.
         let mut failure = Ok(());
         let unset: Vec<&'static str> = self.names_where(|setting| !setting.given);
-        let given: Vec<String> = self
+        let shadowed: Vec<String> = self
             .names_where(|setting| setting.given)
             .into_iter()
             .map(variable_name)
             .collect();
         for name in unset {
             let key = variable_name(name);
-            let Some((_, text)) = variables
+            let variable = variables
                 .iter()
-                .find(|(k, text)| *k == key && !text.is_empty())
-            else {
+                .find(|(other, text)| *other == key && !text.is_empty());
+            let Some((_, text)) = variable else {
                 continue;
             };
             let flag = flag_table::find(name).expect("names come from the table");
@@ -151,7 +151,7 @@ impl FlagSet {
             used.push(key);
         }
         for (key, _) in variables.iter().filter(|(key, _)| !used.contains(key)) {
-            if given.contains(key) {
+            if shadowed.contains(key) {
                 return Err(Error::Shadowed {
                     variable: key.clone(),
                 });

@@ -73,15 +73,11 @@ fn split_base(text: &str) -> (u32, &str) {
     if bytes.first() != Some(&b'0') {
         return (10, text);
     }
-    let prefix = if bytes.len() >= 3 {
-        bytes[1].to_ascii_lowercase()
-    } else {
-        0
-    };
-    match prefix {
-        b'b' => (2, &text[2..]),
-        b'o' => (8, &text[2..]),
-        b'x' => (16, &text[2..]),
+    // A letter counts as a prefix only if something follows it.
+    match bytes {
+        [_, b'b' | b'B', _, ..] => (2, &text[2..]),
+        [_, b'o' | b'O', _, ..] => (8, &text[2..]),
+        [_, b'x' | b'X', _, ..] => (16, &text[2..]),
         _ => (8, &text[1..]),
     }
 }
@@ -94,7 +90,8 @@ fn underscores_are_placed_well(text: &str) -> bool {
         && matches!(bytes[1].to_ascii_lowercase(), b'b' | b'o' | b'x');
     let mut after_digit = prefixed;
     let mut after_underscore = false;
-    for byte in &bytes[if prefixed { 2 } else { 0 }..] {
+    let digits = if prefixed { &bytes[2..] } else { bytes };
+    for byte in digits {
         if *byte == b'_' {
             if !after_digit {
                 return false;

@@ -109,6 +109,7 @@ fn check_move(flags: &FlagSet) -> Result<(), String> {
 }
 
 impl HealingOptions {
+    /// Reads the flags. `--survivor` and `--set-aside` imply `--rejoin`.
     pub(crate) fn from_flags(flags: &FlagSet) -> Self {
         let join = flags.urls("join").to_vec();
         let is_read_replica = flags.bool("read-replica");

@@ -101,6 +101,7 @@ pub fn check_members(
     Ok(())
 }
 
+/// Checks that the `advertised` peer URLs of the member `name` have the same addresses as those `listed` for it in the initial cluster.
 fn check_advertised(
     name: &str,
     advertised: &[Url],
@@ -110,25 +111,30 @@ fn check_advertised(
     let Err(difference) = same_addresses(advertised, listed, until) else {
         return Ok(());
     };
-    let missing = |from: &[Url], of: &[Url]| {
-        Vec::from_iter(of.iter().filter(|url| !from.contains(url)).cloned())
+    let missing_from = |list: &[Url], urls: &[Url]| -> Vec<Url> {
+        urls.iter()
+            .filter(|url| !list.contains(url))
+            .cloned()
+            .collect()
     };
-    let named =
-        |urls: &[Url]| Vec::from_iter(urls.iter().map(|url| format!("{name}={url}"))).join(",");
-    let not_advertised = missing(advertised, listed);
-    Err(if not_advertised.is_empty() {
-        format!(
-            "--initial-advertise-peer-urls has {} but missing from --initial-cluster={}",
-            url::join(&missing(listed, advertised)),
-            named(listed)
-        )
-    } else {
-        format!(
+    let as_initial_cluster = |urls: &[Url]| {
+        let pairs: Vec<_> = urls.iter().map(|url| format!("{name}={url}")).collect();
+        pairs.join(",")
+    };
+    let not_advertised = missing_from(advertised, listed);
+    if !not_advertised.is_empty() {
+        return Err(format!(
             "--initial-cluster has {} but missing from --initial-advertise-peer-urls={} ({difference})",
-            named(&not_advertised),
+            as_initial_cluster(&not_advertised),
             url::join(advertised)
-        )
-    })
+        ));
+    }
+    let not_listed = missing_from(listed, advertised);
+    Err(format!(
+        "--initial-advertise-peer-urls has {} but missing from --initial-cluster={}",
+        url::join(&not_listed),
+        as_initial_cluster(listed)
+    ))
 }
 
 /// Checks that two sorted lists of URLs are equal, as texts or after resolving their host names. Retries to resolve
@@ -171,9 +177,9 @@ fn resolve(url: &Url, until: Instant) -> Result<String, String> {
     let port = url
         .usable_port()
         .map_err(|error| format!("failed to resolve {:?} ({error})", url.as_str()))?;
-    let found = loop {
+    let addresses = loop {
         match (url.host(), port).to_socket_addrs() {
-            Ok(found) => break found,
+            Ok(addresses) => break addresses,
             Err(error) if Instant::now() < until => {
                 tracing::warn!(url = url.as_str(), error = %error, "failed to resolve URL Host");
                 sleep(LOOKUP_INTERVAL);
@@ -181,7 +187,8 @@ fn resolve(url: &Url, until: Instant) -> Result<String, String> {
             Err(error) => return Err(format!("failed to resolve {:?} ({error})", url.as_str())),
         }
     };
-    let address: SocketAddr = found
+    // Take the first IPv4 address, or else the first IPv6 address.
+    let address: SocketAddr = addresses
         .min_by_key(SocketAddr::is_ipv6)
         .ok_or_else(|| format!("failed to resolve {:?}", url.as_str()))?;
     let with_address = url.with_host(&address.ip().to_string(), address.port())?;

@@ -70,12 +70,16 @@ impl Exit {
         let _ = io::stdout()
             .write_all(self.stdout.as_bytes())
             .and_then(|()| io::stdout().flush());
-        if !self.notices.is_empty()
-            && let Ok(logger) =
-                Logger::start(&self.log).or_else(|_| Logger::start(&log::Options::default()))
-        {
-            self.notices.iter().for_each(|notice| logger.write(notice));
-            logger.flush();
+        if !self.notices.is_empty() {
+            // If the configured outputs cannot be opened, the lines go to the default output.
+            let logger =
+                Logger::start(&self.log).or_else(|_| Logger::start(&log::Options::default()));
+            if let Ok(logger) = logger {
+                for notice in &self.notices {
+                    logger.write(notice);
+                }
+                logger.flush();
+            }
         }
         ExitCode::from(self.code)
     }
@@ -168,36 +172,59 @@ fn read(
     }
     // A variable that is meant for something else must not keep a member from starting.
     variables.retain(|(key, _)| key != "ETCD_CHECK");
-    let path = match flags.text("config-file") {
-        "" => variables
-            .iter()
-            .find(|(key, _)| key == "ETCD_CONFIG_FILE")
-            .map_or("", |(_, path)| path)
-            .to_owned(),
-        given => given.to_owned(),
-    };
+    let path = config_file_path(flags, &variables);
     if !path.is_empty() {
-        let given = std::mem::replace(flags, FlagSet::new());
-        peer_connections::copy_from_args(&given, flags);
-        flags.put("check", Value::Bool(given.bool("check")));
-        let bytes =
-            read_file(&path).map_err(|error| Error::Invalid(format!("open {path}: {error}")))?;
-        yaml::read(&bytes, flags, notices)?;
-        notices.push(
-            Record::new(
-                Level::Info,
-                "loaded server configuration, other configuration command line flags and environment variables will \
-                 be ignored if provided",
-            )
-            .text("path", path),
-        );
+        read_config_file(path, flags, notices)?;
         return Ok(Outcome::Start { from_file: true });
     }
-    if let Some(at) = variables
+    read_variables(variables, flags, notices)?;
+    Ok(Outcome::Start { from_file: false })
+}
+
+/// Returns the value of `--config-file`, or else of its variable. It is empty if neither is set.
+fn config_file_path(flags: &FlagSet, variables: &[(String, String)]) -> String {
+    let from_flag = flags.text("config-file");
+    if !from_flag.is_empty() {
+        return from_flag.to_owned();
+    }
+    let variable = variables.iter().find(|(key, _)| key == "ETCD_CONFIG_FILE");
+    variable.map(|(_, path)| path.clone()).unwrap_or_default()
+}
+
+/// Replaces the flags by the settings of a configuration file. Of the command line, only `--check` and the Raft timeouts remain.
+fn read_config_file(
+    path: String,
+    flags: &mut FlagSet,
+    notices: &mut Vec<Record>,
+) -> Result<(), Error> {
+    let command_line = std::mem::replace(flags, FlagSet::new());
+    peer_connections::copy_from_args(&command_line, flags);
+    flags.put("check", Value::Bool(command_line.bool("check")));
+    let bytes =
+        read_file(&path).map_err(|error| Error::Invalid(format!("open {path}: {error}")))?;
+    yaml::read(&bytes, flags, notices)?;
+    notices.push(
+        Record::new(
+            Level::Info,
+            "loaded server configuration, other configuration command line flags and environment variables will \
+             be ignored if provided",
+        )
+        .text("path", path),
+    );
+    Ok(())
+}
+
+/// Adds the environment variables to the flags of the command line. With discovery, clears the default initial cluster.
+fn read_variables(
+    mut variables: Vec<(String, String)>,
+    flags: &mut FlagSet,
+    notices: &mut Vec<Record>,
+) -> Result<(), Error> {
+    let version_position = variables
         .iter()
-        .position(|(key, text)| key == VERSION_VARIABLE && !text.is_empty())
-    {
-        let (key, text) = variables.remove(at);
+        .position(|(key, text)| key == VERSION_VARIABLE && !text.is_empty());
+    if let Some(position) = version_position {
+        let (key, text) = variables.remove(position);
         notices.push(
             Record::new(Level::Warn, "cannot set special environment variable")
                 .text("key", key)
@@ -214,7 +241,7 @@ fn read(
     if discovers && !flags.is_given("initial-cluster") {
         flags.put("initial-cluster", Value::Text(String::new()));
     }
-    Ok(Outcome::Start { from_file: false })
+    Ok(())
 }
 
 /// Reads the configuration file. Fails if it is larger than `yaml::FILE_BYTES_MAX`.
@@ -299,25 +326,25 @@ fn check(
 ///
 /// Source: etcd v3.7.1 server/embed/config.go `UpdateDefaultClusterFromName`.
 fn advertise_default_host(flags: &mut FlagSet, notices: &mut Vec<Record>) {
-    let mut host = None;
+    let mut detected_host = None;
     for (listen, advertise) in [
         ("listen-peer-urls", "initial-advertise-peer-urls"),
         ("listen-client-urls", "advertise-client-urls"),
     ] {
-        let first = &flags.urls(listen)[0];
-        if !flags.is_default(advertise) || first.host() != "0.0.0.0" {
+        let listener = &flags.urls(listen)[0];
+        if !flags.is_default(advertise) || listener.host() != "0.0.0.0" {
             continue;
         }
-        let found = default_host().and_then(|host| {
+        let detected = default_host().and_then(|host| {
             let url = flags.urls(advertise)[0]
-                .with_host(&host, first.port())
+                .with_host(&host, listener.port())
                 .map_err(io::Error::other)?;
             Ok((host, url))
         });
-        match found {
-            Ok((found, url)) => {
+        match detected {
+            Ok((host, url)) => {
                 flags.put(advertise, Value::Urls(vec![url]));
-                host = Some(found);
+                detected_host = Some(host);
             }
             Err(error) => {
                 notices
@@ -325,15 +352,16 @@ fn advertise_default_host(flags: &mut FlagSet, notices: &mut Vec<Record>) {
             }
         }
     }
-    if let Some(host) = host {
+    if let Some(host) = detected_host {
         notices.push(
             Record::new(Level::Info, "detected default host for advertise").text("host", host),
         );
     }
     if !flags.is_default("name") && flags.is_default("initial-cluster") {
-        let name = Some(flags.text("name"))
-            .filter(|name| !name.is_empty())
-            .unwrap_or("default");
+        let name = match flags.text("name") {
+            "" => "default",
+            name => name,
+        };
         let pair = |url: &Url| format!("{name}={url}");
         let cluster = flags
             .urls("initial-advertise-peer-urls")
@@ -382,12 +410,12 @@ fn warn_about_unusual_values(flags: &FlagSet, notices: &mut Vec<Record>) {
                 .uint("recommended-request-bytes", RECOMMENDED_REQUEST_BYTES),
         );
     }
-    for (name, message, given, updated, default) in member_config::ZERO_IS_DEFAULT {
+    for (name, message, given_key, updated_key, default) in member_config::ZERO_IS_DEFAULT {
         if flags.uint(name) == 0 {
             notices.push(
                 Record::new(Level::Info, message)
-                    .uint(given, 0)
-                    .uint(updated, default),
+                    .uint(given_key, 0)
+                    .uint(updated_key, default),
             );
         }
     }

@@ -219,7 +219,7 @@ impl Config {
             "" => format!("{name}.etcd"),
             given => given.to_owned(),
         };
-        let or_default = |name, default| {
+        let duration_or = |name, default| {
             if flags.nanos(name) == 0 {
                 default
             } else {
@@ -230,7 +230,7 @@ impl Config {
             0 => default,
             count => count,
         };
-        let progress = match duration(flags, "watch-progress-notify-interval") {
+        let progress_interval = match duration(flags, "watch-progress-notify-interval") {
             Duration::ZERO => WATCH_PROGRESS_INTERVAL,
             interval => interval.max(WATCH_PROGRESS_INTERVAL_MIN),
         };
@@ -272,7 +272,7 @@ impl Config {
             strict_reconfig_check: flags.bool("strict-reconfig-check"),
             max_learners: usize::try_from(flags.int("max-learners")).unwrap_or(0),
             quota_backend_bytes: flags.int("quota-backend-bytes"),
-            backend_batch_interval: or_default("backend-batch-interval", BACKEND_BATCH_INTERVAL),
+            backend_batch_interval: duration_or("backend-batch-interval", BACKEND_BATCH_INTERVAL),
             backend_batch_limit: limit_or_default(
                 flags.int("backend-batch-limit"),
                 BACKEND_BATCH_LIMIT,
@@ -301,11 +301,11 @@ impl Config {
                 flags.int("compaction-batch-limit"),
                 COMPACTION_BATCH_LIMIT,
             ),
-            compaction_sleep_interval: or_default(
+            compaction_sleep_interval: duration_or(
                 "compaction-sleep-interval",
                 COMPACTION_SLEEP_INTERVAL,
             ),
-            watch_progress_notify_interval: progress,
+            watch_progress_notify_interval: progress_interval,
             auth_token,
             jwt,
             bcrypt_cost: bcrypt_cost(flags).unwrap_or(BCRYPT_COST),
@@ -318,7 +318,7 @@ impl Config {
             downgrade_check_time: duration(flags, "downgrade-check-time"),
             corrupt_check_time: duration(flags, "corrupt-check-time"),
             compact_hash_check_time: duration(flags, "compact-hash-check-time"),
-            warning_unary_request_duration: or_default(
+            warning_unary_request_duration: duration_or(
                 "warning-unary-request-duration",
                 WARNING_UNARY_REQUEST,
             ),

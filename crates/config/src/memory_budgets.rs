@@ -66,6 +66,7 @@ impl MemoryBudgets {
         let limit = usize::try_from(limit_bytes)
             .unwrap_or(usize::MAX)
             .max(LIMIT_BYTES_MIN);
+        // A budget is the limit divided by `divisor`, but at most `most_mib` MiB.
         let share =
             |divisor: usize, most_mib: usize| (limit / divisor).min(most_mib.saturating_mul(MIB));
         // These budgets drop what does not fit, so they must hold some requests of the largest size.

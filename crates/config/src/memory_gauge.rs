@@ -72,14 +72,16 @@ impl MemoryGauge {
         }
     }
 
-    /// Returns the memory of the group if its tasks have lately waited for memory. The group has then reached a limit, visible or
-    /// not, and can grow only at the expense of its own page cache.
+    /// Records a pressure measurement. Returns the group's memory use as a limit if its tasks have recently waited for memory. The
+    /// group has then reached a limit, visible or not, and can grow only at the expense of its own page cache.
     fn limit_by_pressure(&mut self, pressure: Pressure) -> Option<u64> {
-        let before = self.stalled_us.replace(pressure.stalled_us);
-        self.pressure_rounds_left = match before.is_some_and(|us| us < pressure.stalled_us) {
-            true => PRESSURE_ROUNDS,
-            false => self.pressure_rounds_left.saturating_sub(1),
-        };
+        let previous_us = self.stalled_us.replace(pressure.stalled_us);
+        let has_stalled = previous_us.is_some_and(|previous_us| previous_us < pressure.stalled_us);
+        if has_stalled {
+            self.pressure_rounds_left = PRESSURE_ROUNDS;
+        } else {
+            self.pressure_rounds_left = self.pressure_rounds_left.saturating_sub(1);
+        }
         (self.pressure_rounds_left > 0).then_some(pressure.used_bytes)
     }
 }
@@ -89,12 +91,14 @@ impl Memory {
     #[must_use]
     pub fn cache_capacity(&self, cache_bytes: u64) -> u64 {
         let budgets = MemoryBudgets::new(self.usable_bytes, 0);
-        let small_bytes = budgets.cache as u64;
+        let floor_bytes = budgets.cache as u64;
         // It leaves as much free memory as it takes, but a small cache stays however short memory is.
-        let of_free = cache_bytes.midpoint(self.free_bytes.max(small_bytes));
+        let limit_by_free_memory = cache_bytes.midpoint(self.free_bytes.max(floor_bytes));
         // It grows in steps, because the limit may fall before the next measurement.
-        let of_growth = 2 * cache_bytes + small_bytes;
-        of_free.min(of_growth).min(budgets.value_cache as u64)
+        let limit_by_growth = 2 * cache_bytes + floor_bytes;
+        limit_by_free_memory
+            .min(limit_by_growth)
+            .min(budgets.value_cache as u64)
     }
 }
 

@@ -138,45 +138,63 @@ fn check_proxy(mode: &str) -> Result<(), Error> {
     }
 }
 
+/// The current setting into which an old flag is translated.
+struct Replacement {
+    /// Name of the current flag.
+    flag: &'static str,
+    /// The setting as the warning recommends it.
+    usage: String,
+    /// True if the user has made this setting too, so that the old flag is ignored.
+    is_already_set: bool,
+    /// `None` if the current flag keeps its value.
+    value: Option<Value>,
+}
+
 impl OldFlag {
-    /// Gives the value of this flag to its successor, and returns the warning.
+    /// Gives the value of this flag to its successor, unless that is set too. Returns the warning.
     fn translate(&self, flags: &mut FlagSet) -> Record {
         let name = self.flag.name;
         let value = flags.value(name).clone();
-        let (new, setting, is_overridden, value) = match self.successor {
+        let replacement = match self.successor {
             Successor::None(reason) => return no_effect(name, reason),
-            Successor::Flag(new) => {
+            Successor::Flag(new) => Replacement {
+                flag: new,
+                usage: format!("--{new}"),
+                is_already_set: flags.is_given(new),
                 // Sample files have keys with empty values, which mean the default.
-                let value = Some(value).filter(|value| !value.to_string().is_empty());
-                (new, format!("--{new}"), flags.is_given(new), value)
-            }
-            Successor::DebugLevel => {
-                let level = flags.bool(name).then(|| Value::Text("debug".to_owned()));
+                value: Some(value).filter(|value| !value.to_string().is_empty()),
+            },
+            Successor::DebugLevel => Replacement {
+                flag: "log-level",
+                usage: "--log-level=debug".to_owned(),
                 // etcd 3.4 obeys `debug` also beside the level `info`, which its sample file sets.
-                let is_overridden = !flags.is_default("log-level");
-                let setting = "--log-level=debug".to_owned();
-                ("log-level", setting, is_overridden, level)
-            }
+                is_already_set: !flags.is_default("log-level"),
+                value: flags.bool(name).then(|| Value::Text("debug".to_owned())),
+            },
             Successor::Gate(gate) => {
                 let mut gates = flags.gates().clone();
                 let pair = format!("{gate}={value}");
-                let is_overridden = gates.is_set_by_name(gate);
+                let is_already_set = gates.is_set_by_name(gate);
                 gates.apply(&pair).expect("a test sets every old flag");
-                let setting = format!("--feature-gates={pair}");
-                let gates = Value::Gates(gates);
-                ("feature-gates", setting, is_overridden, Some(gates))
+                Replacement {
+                    flag: "feature-gates",
+                    usage: format!("--feature-gates={pair}"),
+                    is_already_set,
+                    value: Some(Value::Gates(gates)),
+                }
             }
         };
-        if is_overridden {
+        let new = replacement.flag;
+        if replacement.is_already_set {
             return no_effect(name, &format!("its replacement --{new} is also set"));
         }
-        if let Some(value) = value {
+        if let Some(value) = replacement.value {
             flags.put(new, value);
         }
         let key = flag_table::find(new).and_then(|flag| flag.yaml_key.path(new));
         Record::new(
             Level::Warn,
-            format!("--{name} is deprecated; use {setting} instead"),
+            format!("--{name} is deprecated; use {} instead", replacement.usage),
         )
         .text("new-variable", variable_name(new))
         .text("new-key", key.unwrap_or(new))

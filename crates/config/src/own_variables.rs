@@ -34,8 +34,13 @@ pub(crate) fn remove_unusable(
 ) {
     let all = variables.clone();
     variables.retain(|(key, text)| {
-        let flag = flag_of(key).filter(|flag| !is_switched_on(flag, given, &all));
-        let Some(Err(error)) = flag.map(|flag| check_alone(flag, text)) else {
+        let Some(flag) = flag_of(key) else {
+            return true;
+        };
+        if is_feature_on(flag, given, &all) {
+            return true;
+        }
+        let Err(error) = check_alone(flag, text) else {
             return true;
         };
         notices.push(
@@ -58,23 +63,35 @@ fn flag_of(key: &str) -> Option<&'static Flag> {
     flag_table::own().find(|flag| variable_name(flag.name) == key)
 }
 
-fn is_switched_on(flag: &Flag, given: &FlagSet, variables: &[(String, String)]) -> bool {
-    let is_set = |name: &&str| {
-        let mut flags = given.clone();
-        let variable = variables
-            .iter()
-            .find(|(key, _)| *key == variable_name(name));
-        if let Some((flag, (_, text))) = flag_table::find(name).zip(variable)
-            && !given.is_given(name)
+/// Returns true if the feature that `flag` configures is switched on, by the command line `given` or by a variable.
+fn is_feature_on(flag: &Flag, given: &FlagSet, variables: &[(String, String)]) -> bool {
+    for (switches, prefixes) in FEATURES {
+        let configures_feature = prefixes.iter().any(|prefix| flag.name.starts_with(prefix));
+        if configures_feature
+            && switches
+                .iter()
+                .any(|name| is_switch_on(name, given, variables))
         {
-            // A value that does not parse switches nothing on.
-            let _ = flags.set(flag, text);
+            return true;
         }
-        !flags.is_default(name)
-    };
-    FEATURES.iter().any(|(switches, prefixes)| {
-        prefixes.iter().any(|prefix| flag.name.starts_with(prefix)) && switches.iter().any(is_set)
-    })
+    }
+    false
+}
+
+/// Returns true if the flag `name` differs from its default. Its variable counts only if the command line does not set it.
+fn is_switch_on(name: &str, given: &FlagSet, variables: &[(String, String)]) -> bool {
+    let mut flags = given.clone();
+    let variable = variables
+        .iter()
+        .find(|(key, _)| *key == variable_name(name));
+    if let Some((_, text)) = variable
+        && let Some(flag) = flag_table::find(name)
+        && !given.is_given(name)
+    {
+        // A value that does not parse switches nothing on.
+        let _ = flags.set(flag, text);
+    }
+    !flags.is_default(name)
 }
 
 /// Checks a value as the only setting of a member.

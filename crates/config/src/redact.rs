@@ -16,42 +16,49 @@ const USER_FLAGS: &[&str] = &["discovery-user", "shadow-user"];
 
 /// Returns the value of a flag with `***` in place of passwords, the discovery token and credentials in URLs.
 pub(crate) fn redact(flag: &str, text: &str) -> String {
-    if let Some((_, address)) = text.rsplit_once('@').filter(|_| URL_FLAGS.contains(&flag)) {
+    if text.is_empty() {
+        return String::new();
+    }
+    if SECRET_FLAGS.contains(&flag) {
+        return HIDDEN.to_owned();
+    }
+    if URL_FLAGS.contains(&flag)
+        && let Some((_, address)) = text.rsplit_once('@')
+    {
         return format!("{HIDDEN}@{address}");
     }
-    match text.split_once(':') {
-        _ if text.is_empty() => String::new(),
-        _ if SECRET_FLAGS.contains(&flag) => HIDDEN.to_owned(),
-        Some((name, _)) if USER_FLAGS.contains(&flag) => format!("{name}:{HIDDEN}"),
-        _ => without_credentials(text).into_owned(),
+    if USER_FLAGS.contains(&flag)
+        && let Some((user, _)) = text.split_once(':')
+    {
+        return format!("{user}:{HIDDEN}");
     }
+    without_credentials(text).into_owned()
 }
 
 /// Returns a command line without its secrets.
 pub fn redact_args(args: &[String]) -> Vec<String> {
-    let mut flag = None;
-    args.iter()
-        .map(|arg| {
-            if let Some(flag) = flag.take() {
-                return redact(flag, arg);
-            }
-            let name = arg.trim_start_matches('-');
-            match arg.split_once('=') {
-                _ if name == arg => without_credentials(arg).into_owned(),
-                Some((before, text)) => {
-                    format!("{before}={}", redact(before.trim_start_matches('-'), text))
-                }
-                None => {
-                    flag = Some(name).filter(|name| {
-                        USER_FLAGS.contains(name)
-                            || SECRET_FLAGS.contains(name)
-                            || URL_FLAGS.contains(name)
-                    });
-                    arg.clone()
-                }
-            }
-        })
-        .collect()
+    let mut redacted = Vec::with_capacity(args.len());
+    let mut args = args.iter();
+    while let Some(arg) = args.next() {
+        if !arg.starts_with('-') {
+            redacted.push(without_credentials(arg).into_owned());
+            continue;
+        }
+        if let Some((flag, value)) = arg.split_once('=') {
+            let value = redact(flag.trim_start_matches('-'), value);
+            redacted.push(format!("{flag}={value}"));
+            continue;
+        }
+        // In the form `--flag value`, the secret is the next argument.
+        redacted.push(arg.clone());
+        let name = arg.trim_start_matches('-');
+        let takes_secret =
+            USER_FLAGS.contains(&name) || SECRET_FLAGS.contains(&name) || URL_FLAGS.contains(&name);
+        if takes_secret && let Some(value) = args.next() {
+            redacted.push(redact(name, value));
+        }
+    }
+    redacted
 }
 
 #[cfg(test)]

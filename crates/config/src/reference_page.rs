@@ -102,13 +102,13 @@ fn code_list<'a>(words: impl Iterator<Item = &'a str>) -> String {
 /// Returns a help text in Markdown. Flags, URLs, settings with `=` and the wildcard are set as code.
 fn prose(text: &str) -> String {
     let words = text.split(' ').map(|word| {
-        if !word.starts_with("--") && !word.contains(['=', '*']) && !word.contains("://") {
+        let is_code = word.starts_with("--") || word.contains(['=', '*']) || word.contains("://");
+        if !is_code {
             return word.to_owned();
         }
-        let end = word
-            .strip_suffix(['.', ',', ';'])
-            .filter(|_| !word.ends_with("..."));
-        let (setting, punctuation) = word.split_at(end.map_or(word.len(), str::len));
+        // Punctuation after the word stays outside of the code, but an ellipsis belongs to it.
+        let has_punctuation = word.ends_with(['.', ',', ';']) && !word.ends_with("...");
+        let (setting, punctuation) = word.split_at(word.len() - usize::from(has_punctuation));
         code(setting) + punctuation
     });
     words.collect::<Vec<_>>().join(" ")

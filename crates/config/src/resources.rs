@@ -27,7 +27,7 @@ impl Resources {
     /// Finds the resources. The memory is that of `--memory-limit`, or else the least of `GOMEMLIMIT`, the control group and
     /// the machine. The processors are those of `--max-procs`, or else of `GOMAXPROCS`, or else of the system.
     pub fn detect(config: &Config) -> Self {
-        let of_flag = config
+        let flag_limit = config
             .memory_limit()
             .map(|bytes| (bytes.get(), "--memory-limit"));
         let go_limit = env::var("GOMEMLIMIT")
@@ -35,11 +35,12 @@ impl Resources {
             .and_then(|text| parse_byte_count(&text));
         let groups = ControlGroups::find(Path::new("/proc/self"));
         let (memory_bytes, memory_source) =
-            of_flag.unwrap_or_else(|| memory_of_environment(&groups, go_limit));
+            flag_limit.unwrap_or_else(|| memory_of_environment(&groups, go_limit));
         // The value cache takes the place of etcd's mapped database, which `GOMEMLIMIT` does not limit.
-        let (resident_bytes, _) = of_flag.unwrap_or_else(|| memory_of_environment(&groups, None));
-        let of_go = || env::var("GOMAXPROCS").ok()?.parse().ok();
-        let processors = config.max_procs().or_else(of_go);
+        let (resident_bytes, _) =
+            flag_limit.unwrap_or_else(|| memory_of_environment(&groups, None));
+        let go_max_procs = || env::var("GOMAXPROCS").ok()?.parse().ok();
+        let processors = config.max_procs().or_else(go_max_procs);
         let processors = processors.map_or_else(system_processors, NonZeroUsize::get);
         let budgets = MemoryBudgets::new(memory_bytes, config.max_request_bytes)
             .with_resident_limit(resident_bytes, config.memory_limit());
@@ -89,15 +90,18 @@ fn system_processors() -> usize {
 }
 
 /// Returns the lowest limit of memory outside the configuration in bytes, with its source.
-fn memory_of_environment(groups: &ControlGroups, of_go: Option<u64>) -> (u64, &'static str) {
+fn memory_of_environment(groups: &ControlGroups, go_limit: Option<u64>) -> (u64, &'static str) {
     let limits = [
         (proc_bytes("/proc/meminfo", "MemTotal:"), "machine"),
         (groups.present().memory_limit(), "cgroup"),
-        (of_go, "GOMEMLIMIT"),
+        (go_limit, "GOMEMLIMIT"),
     ];
     let known = limits
         .into_iter()
-        .filter_map(|(bytes, source)| Some((bytes.filter(|bytes| *bytes > 0)?, source)));
+        .filter_map(|(bytes, source)| match bytes {
+            None | Some(0) => None,
+            Some(bytes) => Some((bytes, source)),
+        });
     known
         .min_by_key(|(bytes, _)| *bytes)
         .unwrap_or((u64::MAX, "none"))

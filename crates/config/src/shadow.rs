@@ -8,6 +8,7 @@ use crate::flag::{Flag, FlagSupport, Kind, flag};
 use crate::flag_set::FlagSet;
 use crate::member_config::{Config, duration};
 use crate::platform::Password;
+use crate::tls_options::path;
 
 #[rustfmt::skip]
 pub(crate) const FLAGS: &[Flag] = &[
@@ -59,7 +60,7 @@ pub struct ShadowOptions {
 }
 
 impl ShadowOptions {
-    /// Returns `None` without `shadow-of`.
+    /// Reads and checks the flags of a shadow. Returns `None` without `shadow-of`.
     pub(crate) fn from_flags(flags: &FlagSet) -> Result<Option<Self>, Error> {
         if flags.text("shadow-of").is_empty() {
             return Ok(None);
@@ -69,33 +70,13 @@ impl ShadowOptions {
                 "--{name} cannot be used with --shadow-of; after a promotion, remove --shadow-of"
             )));
         }
-        let path = |name| {
-            Some(flags.text(name))
-                .filter(|path| !path.is_empty())
-                .map(PathBuf::from)
-        };
-        let user = match (
-            flags.text("shadow-user").split_once(':'),
-            path("shadow-password-file"),
-        ) {
-            (None, None) if flags.text("shadow-user").is_empty() => None,
-            (Some((name, password)), None) if !name.is_empty() && !password.is_empty() => {
-                Some((name.to_owned(), Password::Text(password.to_owned())))
-            }
-            (None, Some(file)) if !flags.text("shadow-user").is_empty() => {
-                Some((flags.text("shadow-user").to_owned(), Password::File(file)))
-            }
-            _ => {
-                let text = "set --shadow-user NAME with --shadow-password-file, or --shadow-user NAME:PASSWORD";
-                return Err(Error::Invalid(text.to_owned()));
-            }
-        };
+        let user = user(flags)?;
         Ok(Some(Self {
             endpoints: endpoints(flags.text("shadow-of"))
                 .map_err(|why| Error::Invalid(format!("--shadow-of {why}")))?,
-            cacert: path("shadow-cacert"),
-            cert: path("shadow-cert"),
-            key: path("shadow-key"),
+            cacert: path(flags, "shadow-cacert"),
+            cert: path(flags, "shadow-cert"),
+            key: path(flags, "shadow-key"),
             user,
             is_compare_interval_given: flags.is_given("shadow-compare-interval"),
             compare_interval: Some(duration(flags, "shadow-compare-interval"))
@@ -104,22 +85,48 @@ impl ShadowOptions {
     }
 }
 
-/// Splits a list of endpoints, which has the forms that etcdctl takes.
-fn endpoints(text: &str) -> Result<Vec<String>, &'static str> {
-    let all = text.split(',').map(|url| url.trim().trim_end_matches('/'));
-    let all = Vec::from_iter(all.filter(|url| !url.is_empty()).map(str::to_owned));
-    let schemes = Vec::from_iter(
-        all.iter()
-            .map(|url| url.split_once("://").unwrap_or_default().0),
-    );
-    match schemes.first() {
-        _ if text.contains('@') => Err("must not contain a password; use --shadow-user"),
-        Some(first) if schemes.iter().any(|scheme| scheme != first) => {
-            Err("contains URLs with different schemes")
+/// Returns the name and the password of the user on the source cluster, or `None` if neither is set.
+fn user(flags: &FlagSet) -> Result<Option<(String, Password)>, Error> {
+    let user = flags.text("shadow-user");
+    if let Some(file) = path(flags, "shadow-password-file") {
+        if !user.is_empty() && !user.contains(':') {
+            return Ok(Some((user.to_owned(), Password::File(file))));
         }
-        Some(first) if SCHEMES.contains(first) => Ok(all),
-        _ => Err("must list client URLs, such as https://10.0.0.1:2379"),
+    } else if user.is_empty() {
+        return Ok(None);
+    } else if let Some((name, password)) = user.split_once(':')
+        && !name.is_empty()
+        && !password.is_empty()
+    {
+        return Ok(Some((name.to_owned(), Password::Text(password.to_owned()))));
     }
+    let text = "set --shadow-user NAME with --shadow-password-file, or --shadow-user NAME:PASSWORD";
+    Err(Error::Invalid(text.to_owned()))
+}
+
+/// Splits a list of endpoints, which has the forms that etcdctl takes. All must have the same scheme.
+fn endpoints(text: &str) -> Result<Vec<String>, &'static str> {
+    const NO_CLIENT_URLS: &str = "must list client URLs, such as https://10.0.0.1:2379";
+    if text.contains('@') {
+        return Err("must not contain a password; use --shadow-user");
+    }
+    let urls: Vec<String> = text
+        .split(',')
+        .map(|url| url.trim().trim_end_matches('/'))
+        .filter(|url| !url.is_empty())
+        .map(str::to_owned)
+        .collect();
+    let mut schemes = urls
+        .iter()
+        .map(|url| url.split_once("://").map_or("", |(scheme, _)| scheme));
+    let first_scheme = schemes.next().ok_or(NO_CLIENT_URLS)?;
+    if schemes.any(|scheme| scheme != first_scheme) {
+        return Err("contains URLs with different schemes");
+    }
+    if !SCHEMES.contains(&first_scheme) {
+        return Err(NO_CLIENT_URLS);
+    }
+    Ok(urls)
 }
 
 impl Config {

@@ -101,19 +101,19 @@ fn check_urls(flags: &FlagSet) -> Result<(), Error> {
             url.check_bindable().map_err(Error::Invalid)?;
         }
     }
-    let advertised = |name, wanted| {
+    let check_advertised = |name, form| {
         let urls: &[Url] = flags.urls(name);
         urls.iter()
             .try_for_each(Url::check_advertisable)
             .map_err(|error| {
                 Error::Invalid(format!(
-                    "--{name} {:?} must be {wanted} ({error})",
+                    "--{name} {:?} must be {form} ({error})",
                     url::join(urls)
                 ))
             })
     };
-    advertised("initial-advertise-peer-urls", "\"host:port\"")?;
-    advertised(
+    check_advertised("initial-advertise-peer-urls", "\"host:port\"")?;
+    check_advertised(
         "advertise-client-urls",
         "in the format \"host:port\", \"unix:/path/to/socket\" or \"unixs:/path/to/socket\"",
     )

@@ -76,25 +76,15 @@ pub(crate) fn read(
         };
         let default = flags.value(flag.name).clone();
         for entry in lookup(&document, path)? {
-            let value = match &entry.value {
-                Yaml::Null if matches!(flag.kind, Kind::List | Kind::Set) => default.clone(),
-                // Without quotes, `on` and `off` are booleans.
-                Yaml::Bool(is_on) if ["proxy", "quota-guard"].contains(&flag.name) => {
-                    Value::Text(if *is_on { "on" } else { "off" }.to_owned())
+            match setting_of(flag, path, entry, &default) {
+                Ok(Some(value)) => flags.put(flag.name, value),
+                Ok(None) => {}
+                // etcd 3.7 ignores the keys of older versions, so an invalid value is only a warning.
+                Err(error) if flag_table::old().any(|old| old.name == flag.name) => {
+                    notices.push(crate::old_flags::unreadable(&error.to_string()));
                 }
-                Yaml::Text(item) if ONE_OR_MANY.contains(&flag.name) => {
-                    Value::List(Vec::from_iter((!item.is_empty()).then(|| item.clone())))
-                }
-                Yaml::Null => continue,
-                _ => match value_of(flag, path, entry, &default) {
-                    Err(error) if flag_table::old().any(|old| old.name == flag.name) => {
-                        notices.push(crate::old_flags::unreadable(&error.to_string()));
-                        continue;
-                    }
-                    value => value?,
-                },
-            };
-            flags.put(flag.name, value);
+                Err(error) => return Err(error),
+            }
         }
     }
     apply_file_defaults(flags);
@@ -153,14 +143,15 @@ fn parse(bytes: &[u8]) -> Result<(Mapping, Option<u64>), Error> {
 /// Rejects a value under the Go name of a field, such as `ListenPeerUrls`, as etcd does. The error names the right key.
 fn check_fields(document: &Mapping) -> Result<(), Error> {
     for (key, entry) in document {
-        let is_text = !matches!(entry.value, Yaml::Null | Yaml::Mapping(_))
-            && entry.value != Yaml::List(Vec::new());
+        let has_rejected_value = match &entry.value {
+            Yaml::Null | Yaml::Mapping(_) => false,
+            Yaml::List(items) => !items.is_empty(),
+            Yaml::Bool(_) | Yaml::Int(_) | Yaml::Float(_) | Yaml::Text(_) => true,
+        };
         let field = GO_FIELD_NAMES
             .iter()
             .find(|(field, wanted)| field.eq_ignore_ascii_case(key) && key != wanted);
-        if let Some((_, wanted)) = field
-            && is_text
-        {
+        if has_rejected_value && let Some((_, wanted)) = field {
             return Err(error_at(
                 entry,
                 format!("{key} is not a valid key; use {wanted}"),
@@ -173,23 +164,26 @@ fn check_fields(document: &Mapping) -> Result<(), Error> {
 /// Returns all values at a path of keys joined by dots, ignoring upper and lower case. They are in the order of Go's
 /// decoder, in which the last one wins. Fails if a section on the path is neither a mapping nor null.
 fn lookup<'a>(document: &'a Mapping, path: &str) -> Result<Vec<&'a Entry>, Error> {
-    let (key, rest) = match path.split_once('.') {
-        Some((key, rest)) => (key, Some(rest)),
+    let (key, subpath) = match path.split_once('.') {
+        Some((key, subpath)) => (key, Some(subpath)),
         None => (path, None),
     };
-    let mut found = Vec::new();
-    for (_, entry) in document
-        .iter()
-        .filter(|(name, _)| name.eq_ignore_ascii_case(key))
-    {
-        match (rest, &entry.value) {
-            (None, _) => found.push(entry),
-            (Some(rest), Yaml::Mapping(section)) => found.extend(lookup(section, rest)?),
-            (Some(_), Yaml::Null) => {}
-            (Some(_), _) => return Err(error_at(entry, format!("invalid {key}"))),
+    let mut entries = Vec::new();
+    for (name, entry) in document {
+        if !name.eq_ignore_ascii_case(key) {
+            continue;
+        }
+        let Some(subpath) = subpath else {
+            entries.push(entry);
+            continue;
+        };
+        match &entry.value {
+            Yaml::Mapping(section) => entries.extend(lookup(section, subpath)?),
+            Yaml::Null => {}
+            _ => return Err(error_at(entry, format!("invalid {key}"))),
         }
     }
-    Ok(found)
+    Ok(entries)
 }
 
 fn error_at(entry: &Entry, message: String) -> Error {
@@ -197,6 +191,30 @@ fn error_at(entry: &Entry, message: String) -> Error {
         "error unmarshaling JSON: line {}: {message}",
         entry.line
     ))
+}
+
+/// Returns the value that an entry of the file gives its flag, or `None` if it leaves the flag unchanged. It handles null and the
+/// exceptions for single keys, and leaves the rest to [`value_of`].
+fn setting_of(
+    flag: &Flag,
+    path: &str,
+    entry: &Entry,
+    default: &Value,
+) -> Result<Option<Value>, Error> {
+    let value = match &entry.value {
+        Yaml::Null if matches!(flag.kind, Kind::List | Kind::Set) => default.clone(),
+        Yaml::Null => return Ok(None),
+        // Without quotes, `on` and `off` are booleans.
+        Yaml::Bool(is_on) if ["proxy", "quota-guard"].contains(&flag.name) => {
+            Value::Text(if *is_on { "on" } else { "off" }.to_owned())
+        }
+        Yaml::Text(item) if ONE_OR_MANY.contains(&flag.name) => match item.as_str() {
+            "" => Value::List(Vec::new()),
+            _ => Value::List(vec![item.clone()]),
+        },
+        _ => value_of(flag, path, entry, default)?,
+    };
+    Ok(Some(value))
 }
 
 /// Converts an entry of the file into a value of the flag's type. `path` is its key, for errors; `default` stands in

@@ -29,12 +29,12 @@ fn utf8(bytes: &[u8]) -> Result<String, String> {
 
 /// Decodes UTF-16. `unit` combines two bytes in the file's byte order.
 fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
-    let (pairs, rest) = bytes.as_chunks();
+    let malformed =
+        || "not UTF-16, although the file starts with a UTF-16 byte order mark".to_owned();
+    let (pairs, odd_byte) = bytes.as_chunks();
+    if !odd_byte.is_empty() {
+        return Err(malformed());
+    }
     let units: Vec<u16> = pairs.iter().map(|&pair| unit(pair)).collect();
-    String::from_utf16(&units)
-        .ok()
-        .filter(|_| rest.is_empty())
-        .ok_or_else(|| {
-            "not UTF-16, although the file starts with a UTF-16 byte order mark".to_owned()
-        })
+    String::from_utf16(&units).map_err(|_| malformed())
 }

@@ -58,6 +58,7 @@ pub(super) struct Input {
 }
 
 impl Input {
+    /// Completes the last line of a text, and turns the first tag before a comma into a syntax error.
     pub(super) fn new(original: &str) -> Self {
         let mut text = original.to_owned();
         let last_line = original
@@ -80,27 +81,43 @@ impl Input {
 /// Character that is an error at the beginning of a token, and elsewhere as good as `!`.
 const INVALID_START: &str = "@";
 
-/// Returns the position of the first tag that is directly followed by a comma. Only the parser knows whether a `!`
-/// begins a tag, so it gets a text in which each such `!` would be an error.
-fn find_tag_before_comma(text: &str) -> Option<usize> {
+/// Returns the text with [`INVALID_START`] in place of each `!` that may begin a tag which is directly followed by a comma.
+fn mask_possible_tags(text: &str) -> String {
     let bytes = text.as_bytes();
     let mut masked = text.to_owned();
-    // These tell whether a tag that goes on after the current byte ends before a comma: a short one, or `!<...>`.
-    let mut ends_short = false;
-    let mut ends_verbatim = false;
+    // The text is scanned backwards. These tell whether a tag that continues after the current byte would end at a comma, in its
+    // short form `!name` or in its verbatim form `!<name>`.
+    let mut short_ends_at_comma = false;
+    let mut verbatim_ends_at_comma = false;
     for (at, byte) in bytes.iter().enumerate().rev() {
         let next = bytes.get(at + 1);
         match byte {
-            b',' => ends_short = true,
-            b'>' => (ends_short, ends_verbatim) = (false, next == Some(&b',')),
-            b'<' => ends_short = false,
-            b'!' if ends_short || (ends_verbatim && next == Some(&b'<')) => {
-                masked.replace_range(at..=at, INVALID_START);
+            b',' => short_ends_at_comma = true,
+            b'>' => {
+                short_ends_at_comma = false;
+                verbatim_ends_at_comma = next == Some(&b',');
             }
-            _ if !byte.is_ascii_graphic() => (ends_short, ends_verbatim) = (false, false),
+            b'<' => short_ends_at_comma = false,
+            b'!' => {
+                let is_verbatim = next == Some(&b'<');
+                if short_ends_at_comma || (is_verbatim && verbatim_ends_at_comma) {
+                    masked.replace_range(at..=at, INVALID_START);
+                }
+            }
+            _ if !byte.is_ascii_graphic() => {
+                short_ends_at_comma = false;
+                verbatim_ends_at_comma = false;
+            }
             _ => {}
         }
     }
+    masked
+}
+
+/// Returns the position of the first tag that is directly followed by a comma. Only the parser knows whether a `!`
+/// begins a tag, so it gets a text in which each such `!` would be an error.
+fn find_tag_before_comma(text: &str) -> Option<usize> {
+    let masked = mask_possible_tags(text);
     if masked == text {
         return None;
     }
@@ -115,7 +132,8 @@ fn find_tag_before_comma(text: &str) -> Option<usize> {
             Ok(_) => {}
             Err(error) => {
                 let at = usize::try_from(error.problem_mark()?.index).ok()?;
-                return (bytes.get(at) != masked.as_bytes().get(at)).then_some(at);
+                let is_at_masked_byte = text.as_bytes().get(at) != masked.as_bytes().get(at);
+                return is_at_masked_byte.then_some(at);
             }
         }
     }

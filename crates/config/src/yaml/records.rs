@@ -20,42 +20,38 @@ pub fn read_records(bytes: &[u8], key: &str) -> Result<Vec<Record>, String> {
     if let Some(line) = document.unread_from {
         return Err(format!("line {line}: unexpected second document"));
     }
-    let form = |node: &Node| {
+    let wrong_form = |line: u64| {
         format!(
-            "line {}: the file must contain only the key \"{key}:\" with a list; use \"{key}: []\" for an empty list",
-            node.line
+            "line {line}: the file must contain only the key \"{key}:\" with a list; use \"{key}: []\" for an empty list"
         )
     };
-    let empty = Node {
-        line: 1,
-        content: Content::List(Vec::new()),
+    let root = resolved(&document, document.root.ok_or_else(|| wrong_form(1))?);
+    let Content::Mapping(pairs) = &root.content else {
+        return Err(wrong_form(root.line));
     };
-    let root = document.root.map_or(&empty, |id| resolved(&document, id));
-    let list = match &root.content {
-        Content::Mapping(pairs) => match pairs[..] {
-            [(name, list)] if text(&document, name) == Some(key) => resolved(&document, list),
-            [_, (second, _), ..] => return Err(form(document.node(second))),
-            _ => return Err(form(root)),
-        },
-        _ => return Err(form(root)),
+    let list = match pairs[..] {
+        [(name, list)] if text(&document, name) == Some(key) => resolved(&document, list),
+        [_, (second_name, _), ..] => return Err(wrong_form(document.node(second_name).line)),
+        _ => return Err(wrong_form(root.line)),
     };
-    match &list.content {
-        Content::List(items) => items
-            .iter()
-            .map(|item| record(&document, resolved(&document, *item), &mut { MERGES_MAX }))
-            .collect(),
-        _ => Err(form(list)),
+    let Content::List(items) = &list.content else {
+        return Err(wrong_form(list.line));
+    };
+    let mut records = Vec::new();
+    for item in items {
+        let mut merges_left = MERGES_MAX;
+        records.push(record(
+            &document,
+            resolved(&document, *item),
+            &mut merges_left,
+        )?);
     }
+    Ok(records)
 }
 
+/// Returns the fields of a mapping, followed by those that it inherits through merge keys (`<<`) and does not have yet.
+/// `merges_left` limits the number of merged mappings, including nested ones.
 fn record(document: &Document, node: &Node, merges_left: &mut usize) -> Result<Record, String> {
-    let field = |(name, value): &(NodeId, NodeId)| {
-        let line = document.node(*name).line;
-        let name = text(document, *name).unwrap_or_default();
-        let value = text(document, *value)
-            .ok_or_else(|| format!("line {line}: {name:?} requires a single value"))?;
-        Ok((line, name.to_owned(), value.to_owned()))
-    };
     let pairs = match &node.content {
         Content::Mapping(pairs) if !pairs.is_empty() => pairs,
         _ => {
@@ -65,31 +61,34 @@ fn record(document: &Document, node: &Node, merges_left: &mut usize) -> Result<R
             ));
         }
     };
-    let (merges, own): (Vec<_>, Vec<_>) = pairs
-        .iter()
-        .partition(|(name, _)| text(document, *name) == Some("<<"));
-    let mut fields = own
-        .into_iter()
-        .map(field)
-        .collect::<Result<Record, String>>()?;
-    let merged =
-        merges
-            .into_iter()
-            .flat_map(|(_, value)| match &resolved(document, *value).content {
-                Content::List(items) => items,
-                _ => std::slice::from_ref(value),
-            });
-    for id in merged {
+    let mut fields = Record::new();
+    let mut merged_ids = Vec::new();
+    for &(name_id, value_id) in pairs {
+        let name = text(document, name_id).unwrap_or_default();
+        if name == "<<" {
+            match &resolved(document, value_id).content {
+                Content::List(items) => merged_ids.extend(items),
+                _ => merged_ids.push(value_id),
+            }
+            continue;
+        }
+        let line = document.node(name_id).line;
+        let value = text(document, value_id)
+            .ok_or_else(|| format!("line {line}: {name:?} requires a single value"))?;
+        fields.push((line, name.to_owned(), value.to_owned()));
+    }
+    for id in merged_ids {
         *merges_left = merges_left
             .checked_sub(1)
             .ok_or_else(|| format!("line {}: too many merge keys", node.line))?;
-        let mut inherited = record(document, resolved(document, *id), merges_left)?;
-        inherited.retain(|(_, name, _)| fields.iter().all(|(_, own, _)| own != name));
+        let mut inherited = record(document, resolved(document, id), merges_left)?;
+        inherited.retain(|(_, name, _)| fields.iter().all(|(_, existing, _)| existing != name));
         fields.append(&mut inherited);
     }
     Ok(fields)
 }
 
+/// Returns a node, or its target if it is an alias.
 fn resolved(document: &Document, id: NodeId) -> &Node {
     match document.node(id) {
         Node {

@@ -15,15 +15,21 @@ const TAG_PREFIX: &str = "tag:yaml.org,2002:";
 ///
 /// Returns an error if the text does not fit one of YAML's own tags. The error does not contain the text.
 pub(super) fn resolve(tag: Option<&str>, text: &str, is_plain: bool) -> Result<Value, String> {
-    let name = tag.unwrap_or("").strip_prefix(TAG_PREFIX);
-    let value = match (tag, name) {
-        (None, _) if is_plain => return Ok(resolve_plain(text)),
-        (None, _) | (_, Some("str" | "timestamp")) => return Ok(Value::Text(text.to_owned())),
-        (_, Some("binary")) => return Err("!!binary is not supported".to_owned()),
-        (_, Some("null" | "bool" | "int" | "float")) => resolve_plain(text),
-        _ => return Ok(Value::Text(text.to_owned())),
+    let as_text = || Value::Text(text.to_owned());
+    let Some(tag) = tag else {
+        return Ok(if is_plain {
+            resolve_plain(text)
+        } else {
+            as_text()
+        });
     };
-    match (name.unwrap_or(""), value) {
+    let type_name = match tag.strip_prefix(TAG_PREFIX) {
+        Some(name @ ("null" | "bool" | "int" | "float")) => name,
+        Some("binary") => return Err("!!binary is not supported".to_owned()),
+        // `!!str`, `!!timestamp` and unknown tags leave the text as it is.
+        _ => return Ok(as_text()),
+    };
+    match (type_name, resolve_plain(text)) {
         ("float", Value::Int(number)) => Ok(Value::Float(number as f64)),
         ("null", value @ Value::Null)
         | ("bool", value @ Value::Bool(_))

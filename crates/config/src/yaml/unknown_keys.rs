@@ -3,7 +3,6 @@
 use quorate_log::{Level, Record};
 
 use super::value::{Mapping, Value};
-use crate::flag::YamlKey;
 use crate::flag_table;
 
 /// Unknown keys that get a warning of their own. The others are only counted.
@@ -86,65 +85,80 @@ fn known_paths() -> impl Iterator<Item = &'static str> {
 fn collect(mapping: &Mapping, above: &str, unknown: &mut Vec<UnknownKey>) {
     for (key, entry) in mapping {
         let path = format!("{above}{key}");
-        let mut paths = known_paths().chain(flag_table::old().map(|flag| flag.name));
-        let is_known = !key.contains('.') && paths.any(|known| known.eq_ignore_ascii_case(&path));
-        if is_known {
-            continue;
+        // The file must nest its sections, so a key with a dot is never valid.
+        if !key.contains('.') {
+            let mut paths = known_paths().chain(flag_table::old().map(|flag| flag.name));
+            if paths.any(|known| known.eq_ignore_ascii_case(&path)) {
+                continue;
+            }
+            let section = format!("{path}.");
+            if is_known_section(&section) {
+                if let Value::Mapping(inner) = &entry.value {
+                    collect(inner, &section, unknown);
+                }
+                continue;
+            }
         }
-        let section = format!("{path}.");
-        let is_section = !key.contains('.')
-            && known_paths().any(|known| {
-                known
-                    .get(..section.len())
-                    .is_some_and(|begin| begin.eq_ignore_ascii_case(&section))
-            });
-        match &entry.value {
-            Value::Mapping(inner) if is_section => collect(inner, &section, unknown),
-            _ if is_section => {}
-            _ => unknown.push(UnknownKey {
-                line: entry.line,
-                path,
-            }),
-        }
+        unknown.push(UnknownKey {
+            line: entry.line,
+            path,
+        });
     }
+}
+
+/// Returns true if a known path begins with `section`, which ends with a dot. Ignores case.
+fn is_known_section(section: &str) -> bool {
+    known_paths()
+        .filter_map(|known| known.get(..section.len()))
+        .any(|prefix| prefix.eq_ignore_ascii_case(section))
 }
 
 /// Guesses which key or flag an unknown key means: the same name in another section or spelling, or else a name that
 /// differs by a few typos.
 fn suggest(path: &str) -> Option<Suggestion> {
-    let (section, key) = path.rsplit_once('.').unwrap_or(("", path));
+    let (section, key) = split_section(path);
     let key = normalize(key);
     if key.is_empty() {
         return None;
     }
-    let here = |known: &&'static str| {
-        known
-            .rsplit_once('.')
-            .unwrap_or(("", known))
-            .0
-            .eq_ignore_ascii_case(section)
-    };
-    let last = |known: &'static str| normalize(known.rsplit('.').next().unwrap_or(known));
-    let flag = |fits: &dyn Fn(&str) -> bool| {
-        let mut flags = flag_table::SECTIONS
-            .iter()
-            .flat_map(|section| section.flags);
-        let flag = flags.find(|flag| fits(&normalize(flag.name)))?;
-        Some(match flag.yaml_key {
-            YamlKey::Absent => Suggestion::Flag(flag.name),
-            yaml => Suggestion::Key(yaml.path(flag.name)?),
+    let paths_in_section = || {
+        known_paths().filter(|known| {
+            let (known_section, _) = split_section(known);
+            known_section.eq_ignore_ascii_case(section)
         })
     };
-    let same = |known: &&'static str| last(known) == key;
-    known_paths()
-        .filter(here)
-        .find(same)
+    let has_same_key = |known: &&str| normalized_last_key(known) == key;
+    // The guesses are ordered from the most likely one to the least likely one.
+    paths_in_section()
+        .find(has_same_key)
         .map(Suggestion::Key)
-        .or_else(|| flag(&|name| name == key))
-        .or_else(|| known_paths().find(same).map(Suggestion::Key))
-        .or_else(|| nearest(&key, known_paths().filter(here), last).map(Suggestion::Key))
-        .or_else(|| nearest(&key, known_paths(), last).map(Suggestion::Key))
-        .or_else(|| flag(&|name| distance(name, &key) <= typos_max(&key)))
+        .or_else(|| suggest_flag(|name| name == key))
+        .or_else(|| known_paths().find(has_same_key).map(Suggestion::Key))
+        .or_else(|| nearest(&key, paths_in_section()).map(Suggestion::Key))
+        .or_else(|| nearest(&key, known_paths()).map(Suggestion::Key))
+        .or_else(|| suggest_flag(|name| distance(name, &key) <= typos_max(&key)))
+}
+
+/// Suggests the first flag whose normalized name `fits`, by its key if the file has one for it.
+fn suggest_flag(fits: impl Fn(&str) -> bool) -> Option<Suggestion> {
+    let mut flags = flag_table::SECTIONS
+        .iter()
+        .flat_map(|section| section.flags);
+    let flag = flags.find(|flag| fits(&normalize(flag.name)))?;
+    Some(match flag.yaml_key.path(flag.name) {
+        Some(path) => Suggestion::Key(path),
+        None => Suggestion::Flag(flag.name),
+    })
+}
+
+/// Splits a path into its section, which is empty at the top level, and its last key.
+fn split_section(path: &str) -> (&str, &str) {
+    path.rsplit_once('.').unwrap_or(("", path))
+}
+
+fn normalized_last_key(path: &str) -> String {
+    let (_, key) = split_section(path);
+    normalize(key)
 }
 
 /// Returns the letters and digits of a name in lower case, without the prefixes `etcd` and `experimental`. So a key
@@ -161,29 +175,29 @@ fn normalize(name: &str) -> String {
 }
 
 /// Returns the one of `paths` whose last key is closest to `key`. If all have too many typos, returns the only one that
-/// is a prefix or an extension of `key`. `last` gives the normalized last key of a path.
-fn nearest(
-    key: &str,
-    paths: impl Iterator<Item = &'static str>,
-    last: impl Fn(&'static str) -> String,
-) -> Option<&'static str> {
+/// is a prefix or an extension of `key`.
+fn nearest(key: &str, paths: impl Iterator<Item = &'static str>) -> Option<&'static str> {
     /// Letters that must agree if one name is only the beginning of the other.
     const BEGIN_MIN: usize = 5;
-    let paths: Vec<(&str, String)> = paths.map(|path| (path, last(path))).collect();
-    let near = paths
+    let paths: Vec<(&str, String)> = paths
+        .map(|path| (path, normalized_last_key(path)))
+        .collect();
+    let closest = paths
         .iter()
         .map(|(path, name)| (distance(name, key), *path))
-        .min()
-        .filter(|(typos, _)| *typos <= typos_max(key));
-    let mut alike = paths.iter().filter(|(_, name)| {
+        .min();
+    if let Some((typos, path)) = closest
+        && typos <= typos_max(key)
+    {
+        return Some(path);
+    }
+    let mut with_same_beginning = paths.iter().filter(|(_, name)| {
         name.len().min(key.len()) >= BEGIN_MIN
-            && (name.starts_with(key) || key.starts_with(&**name))
+            && (name.starts_with(key) || key.starts_with(name.as_str()))
     });
-    near.map(|(_, path)| path)
-        .or_else(|| match (alike.next(), alike.next()) {
-            (Some((path, _)), None) => Some(*path),
-            _ => None,
-        })
+    let (path, _) = with_same_beginning.next()?;
+    let is_only_one = with_same_beginning.next().is_none();
+    is_only_one.then_some(*path)
 }
 
 /// Returns the largest edit distance at which a name is suggested for `key`: one per four letters, at most 3.
@@ -197,13 +211,17 @@ fn distance(a: &str, b: &str) -> usize {
     if a.len().abs_diff(b.len()) > typos_max(b) {
         return usize::MAX;
     }
+    // Levenshtein's algorithm with one row: `row[j]` is the distance from the part of `a` read so far to `b[..j]`.
     let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.bytes().enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], i + 1);
-        for (j, y) in b.bytes().enumerate() {
-            let replaced = diagonal + usize::from(x != y);
+    for (i, a_byte) in a.bytes().enumerate() {
+        let mut diagonal = row[0];
+        row[0] = i + 1;
+        for (j, b_byte) in b.bytes().enumerate() {
+            let by_replacing = diagonal + usize::from(a_byte != b_byte);
+            let by_removing = row[j + 1] + 1;
+            let by_inserting = row[j] + 1;
             diagonal = row[j + 1];
-            row[j + 1] = replaced.min(diagonal + 1).min(row[j] + 1);
+            row[j + 1] = by_replacing.min(by_removing).min(by_inserting);
         }
     }
     row[b.len()]

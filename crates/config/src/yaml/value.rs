@@ -195,12 +195,12 @@ impl Decoder<'_> {
     /// Returns a key as text, and fails if it is null, a list or a mapping. A number or a boolean keeps its spelling;
     /// it is the name of no flag.
     fn key(&mut self, id: NodeId) -> Result<String, SyntaxError> {
-        let mut at = self.document.node(id);
-        if let Content::Alias(target) = at.content {
-            at = self.document.node(target);
+        let mut node = self.document.node(id);
+        if let Content::Alias(target) = node.content {
+            node = self.document.node(target);
         }
         let error = |problem: &str| SyntaxError {
-            line: at.line,
+            line: node.line,
             problem: problem.to_owned(),
         };
         self.count().map_err(|problem| error(&problem))?;
@@ -208,7 +208,7 @@ impl Decoder<'_> {
             tag,
             text,
             is_plain,
-        } = &at.content
+        } = &node.content
         else {
             return Err(error("a list or a mapping cannot be a key"));
         };
@@ -223,19 +223,22 @@ impl Decoder<'_> {
     ///
     /// Source: go-yaml v2.4.3 decode.go `allowedAliasRatio`.
     fn count(&mut self) -> Result<(), String> {
-        /// Number of steps up to which nearly all may come from aliases, and number from which on only few may.
-        const MANY: (f64, f64) = (400_000.0, 4_000_000.0);
+        // The allowed share falls linearly from 99 % to 10 % between these two numbers of steps.
+        const STEPS_LOW: f64 = 400_000.0;
+        const STEPS_HIGH: f64 = 4_000_000.0;
         self.steps += 1;
         if !self.open_aliases.is_empty() {
             self.alias_steps += 1;
         }
-        if self.alias_steps <= 100 || self.steps <= 1_000 {
+        let is_small_document = self.alias_steps <= 100 || self.steps <= 1_000;
+        if is_small_document {
             return Ok(());
         }
         let steps = self.steps as f64;
-        let alias_steps = self.alias_steps as f64;
-        let share = ((steps - MANY.0) / (MANY.1 - MANY.0)).clamp(0.0, 1.0);
-        if alias_steps / steps > 0.99 - 0.89 * share {
+        let alias_share = self.alias_steps as f64 / steps;
+        let progress = ((steps - STEPS_LOW) / (STEPS_HIGH - STEPS_LOW)).clamp(0.0, 1.0);
+        let allowed_share = 0.99 - 0.89 * progress;
+        if alias_share > allowed_share {
             return Err("document contains excessive aliasing".to_owned());
         }
         Ok(())

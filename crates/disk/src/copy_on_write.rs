@@ -78,6 +78,7 @@ impl Disk for CopyOnWriteDisk {
 }
 
 impl CopyOnWriteFile {
+    /// Opens the real file with `open_real`, and wraps it. Fails if `mode` asks for a new file.
     fn open(
         mode: OpenMode,
         open_real: impl FnOnce() -> io::Result<Box<dyn File>>,
@@ -114,8 +115,10 @@ impl File for CopyOnWriteFile {
         changes.len = len;
         changes.real_len = changes.real_len.min(len);
         changes.pages.retain(|start, _| *start < len);
-        if let Some(page) = changes.pages.get_mut(&(len - len % PAGE_BYTES)) {
-            page[in_memory(len % PAGE_BYTES)..].fill(0);
+        // The part of the last page that was cut off must read as zeros if the file grows again.
+        let len_in_last_page = len % PAGE_BYTES;
+        if let Some(page) = changes.pages.get_mut(&(len - len_in_last_page)) {
+            page[in_memory(len_in_last_page)..].fill(0);
         }
         Ok(())
     }
@@ -125,12 +128,16 @@ impl File for CopyOnWriteFile {
         let count = in_memory(changes.len.saturating_sub(offset)).min(buf.len());
         let buf = &mut buf[..count];
         self.read_real(changes.real_len, buf, offset)?;
-        let starts = offset - offset % PAGE_BYTES..offset + count as u64;
-        for (start, page) in changes.pages.range(starts) {
-            let from = &page[in_memory(offset.saturating_sub(*start))..];
-            let to = &mut buf[in_memory(start.saturating_sub(offset))..];
-            let shared = from.len().min(to.len());
-            to[..shared].copy_from_slice(&from[..shared]);
+        // Copy the written pages over the real content. Only the first page can begin before `offset`.
+        let first_page_start = offset - offset % PAGE_BYTES;
+        let end = offset + count as u64;
+        for (page_start, page) in changes.pages.range(first_page_start..end) {
+            let offset_in_page = in_memory(offset.saturating_sub(*page_start));
+            let offset_in_buf = in_memory(page_start.saturating_sub(offset));
+            let source = &page[offset_in_page..];
+            let target = &mut buf[offset_in_buf..];
+            let overlap = source.len().min(target.len());
+            target[..overlap].copy_from_slice(&source[..overlap]);
         }
         Ok(count)
     }
@@ -139,19 +146,19 @@ impl File for CopyOnWriteFile {
         let mut changes = self.changes.lock();
         let real_len = changes.real_len;
         while !buf.is_empty() {
-            let start = offset - offset % PAGE_BYTES;
-            let page = match changes.pages.entry(start) {
+            let page_start = offset - offset % PAGE_BYTES;
+            let page = match changes.pages.entry(page_start) {
                 Entry::Occupied(page) => page.into_mut(),
-                Entry::Vacant(place) => {
+                Entry::Vacant(vacant) => {
                     let mut page = vec![0; in_memory(PAGE_BYTES)];
-                    self.read_real(real_len, &mut page, start)?;
-                    place.insert(page)
+                    self.read_real(real_len, &mut page, page_start)?;
+                    vacant.insert(page)
                 }
             };
-            let to = &mut page[in_memory(offset - start)..];
-            let (piece, rest) = buf.split_at(to.len().min(buf.len()));
-            to[..piece.len()].copy_from_slice(piece);
-            buf = rest;
+            let target = &mut page[in_memory(offset - page_start)..];
+            let (piece, remaining) = buf.split_at(target.len().min(buf.len()));
+            target[..piece.len()].copy_from_slice(piece);
+            buf = remaining;
             offset += piece.len() as u64;
             changes.len = changes.len.max(offset);
         }
@@ -177,12 +184,12 @@ impl File for CopyOnWriteFile {
     }
 
     fn map(&self) -> io::Result<Mapped> {
-        let (len, is_real) = {
+        let (len, is_unmodified) = {
             let changes = self.changes.lock();
-            let is_real = changes.pages.is_empty() && changes.real_len == changes.len;
-            (changes.len, is_real)
+            let is_unmodified = changes.pages.is_empty() && changes.real_len == changes.len;
+            (changes.len, is_unmodified)
         };
-        if is_real && self.file.len()? == len {
+        if is_unmodified && self.file.len()? == len {
             return self.file.map();
         }
         let mut bytes = vec![0; in_memory(len)];

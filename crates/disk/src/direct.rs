@@ -48,6 +48,7 @@ impl AlignedBuffer {
             return;
         }
         let len = wanted.next_power_of_two();
+        // One extra block leaves room to begin at an aligned address.
         let mut memory = vec![0; len + BLOCK_LEN];
         let start = memory.as_ptr().align_offset(BLOCK_LEN).min(BLOCK_LEN);
         if self.cached_block.is_some() {
@@ -91,78 +92,84 @@ impl DirectFile {
         }
         let block_offset = offset_in_block(offset);
         buffer.reserve(block_offset.saturating_add(total));
-        let mut at = offset - offset % BLOCK_BYTES;
+        // The first `filled` bytes of the buffer wait to be written at `position` in the file.
+        let mut position = offset - offset % BLOCK_BYTES;
+        let mut filled = block_offset;
         // True if the first block of the buffer also holds the file's bytes after the written ones.
         let mut first_is_complete = block_offset > 0;
-        if first_is_complete && buffer.cached_block != Some(at) {
-            self.read_block(buffer, 0, at)?;
+        if first_is_complete && buffer.cached_block != Some(position) {
+            self.read_block(buffer, 0, position)?;
         }
         buffer.cached_block = None;
-        let mut filled = block_offset;
         for buf in bufs {
-            let mut rest = *buf;
-            if filled == 0 && is_aligned(rest) {
+            let mut remaining = *buf;
+            if filled == 0 && is_aligned(remaining) {
                 // The device accepts aligned memory as it is, such as the zeros of a new file, so it is not copied.
-                let (whole, after) = rest.split_at(rest.len() - rest.len() % BLOCK_LEN);
-                self.write_blocks(whole, at)?;
-                at = end_position(at, whole.len())?;
-                rest = after;
+                let blocks_len = remaining.len() - remaining.len() % BLOCK_LEN;
+                self.write_blocks(&remaining[..blocks_len], position)?;
+                position = end_position(position, blocks_len)?;
+                remaining = &remaining[blocks_len..];
             }
-            while !rest.is_empty() {
-                let count = rest.len().min(buffer.len - filled);
-                let (now, later) = rest.split_at(count);
-                buffer
-                    .bytes_mut(filled..filled + count)
-                    .copy_from_slice(now);
+            while !remaining.is_empty() {
+                let count = remaining.len().min(buffer.len - filled);
+                let target = buffer.bytes_mut(filled..filled + count);
+                target.copy_from_slice(&remaining[..count]);
                 filled += count;
-                rest = later;
+                remaining = &remaining[count..];
                 if filled == buffer.len {
-                    self.write_blocks(buffer.bytes(0..filled), at)?;
-                    at = end_position(at, filled)?;
+                    self.write_blocks(buffer.bytes(0..filled), position)?;
+                    position = end_position(position, filled)?;
                     filled = 0;
                     first_is_complete = false;
                 }
             }
         }
         if filled > 0 {
-            self.write_tail(buffer, at, filled, first_is_complete, end)?;
+            self.write_tail(buffer, position, filled, first_is_complete, end)?;
         }
         Ok(())
     }
 
-    /// Writes the first `filled` bytes of the buffer at the file offset `at`, padded to whole blocks with the file's
-    /// own bytes, and caches the last block for a write that continues there. `end` is the offset after the data;
-    /// `first_is_complete` means that the buffer's first block already has the padding.
+    /// Writes the first `filled` bytes of the buffer at `position` in the file, padded to whole blocks with the file's
+    /// own bytes, and caches the last block for a write that continues there.
+    ///
+    /// `end` is the position after the data. `first_is_complete` means that the buffer's first block already has the padding.
     fn write_tail(
         &self,
         buffer: &mut AlignedBuffer,
-        at: u64,
+        position: u64,
         filled: usize,
         first_is_complete: bool,
         end: u64,
     ) -> io::Result<()> {
-        let whole = filled.next_multiple_of(BLOCK_LEN);
-        let last = whole - BLOCK_LEN;
-        let last_at = end_position(at, last)?;
-        let mut len_before = u64::MAX;
-        if filled < whole {
-            len_before = self.file.len()?;
-            if last > 0 || !first_is_complete {
-                let kept = buffer.bytes(last..filled).to_vec();
-                self.read_block(buffer, last, last_at)?;
-                buffer.bytes_mut(last..filled).copy_from_slice(&kept);
-            }
+        let padded_len = filled.next_multiple_of(BLOCK_LEN);
+        let last_block = padded_len - BLOCK_LEN;
+        let last_block_position = end_position(position, last_block)?;
+        let needs_padding = filled < padded_len;
+        let old_file_len = if needs_padding {
+            Some(self.file.len()?)
+        } else {
+            None
+        };
+        let has_padding = last_block == 0 && first_is_complete;
+        if needs_padding && !has_padding {
+            // Read the last block from the file, and put the new bytes back over its beginning.
+            let new_bytes = buffer.bytes(last_block..filled).to_vec();
+            self.read_block(buffer, last_block, last_block_position)?;
+            buffer
+                .bytes_mut(last_block..filled)
+                .copy_from_slice(&new_bytes);
         }
-        self.write_blocks(buffer.bytes(0..whole), at)?;
-        if len_before < end_position(at, whole)? {
-            // Only whole blocks can be written, but the file must end after the last written byte.
-            self.file.set_len(len_before.max(end))?;
+        self.write_blocks(buffer.bytes(0..padded_len), position)?;
+        let padded_end = end_position(position, padded_len)?;
+        if let Some(old_file_len) = old_file_len
+            && old_file_len < padded_end
+        {
+            // Only whole blocks can be written, but the padding must not extend the file.
+            self.file.set_len(old_file_len.max(end))?;
         }
-        let start = buffer.start;
-        buffer
-            .memory
-            .copy_within(start + last..start + whole, start);
-        buffer.cached_block = Some(last_at);
+        buffer.bytes_mut(0..padded_len).copy_within(last_block.., 0);
+        buffer.cached_block = Some(last_block_position);
         Ok(())
     }
 
@@ -231,19 +238,18 @@ impl File for DirectFile {
 
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut buffer = self.buffer.lock();
+        // The read covers whole blocks. The requested bytes begin at `block_offset` in the buffer.
         let block_offset = offset_in_block(offset);
-        buffer.reserve(
-            block_offset
-                .saturating_add(buf.len())
-                .next_multiple_of(BLOCK_LEN),
-        );
+        let requested_end = block_offset.saturating_add(buf.len());
+        buffer.reserve(requested_end.next_multiple_of(BLOCK_LEN));
         buffer.cached_block = None;
-        let wanted = block_offset.saturating_add(buf.len()).min(buffer.len);
-        let whole = wanted.next_multiple_of(BLOCK_LEN);
-        let count = self.read_blocks(buffer.bytes_mut(0..whole), offset - offset % BLOCK_BYTES)?;
-        let found = buffer.bytes(block_offset.min(count)..count.min(wanted));
-        buf[..found.len()].copy_from_slice(found);
-        Ok(found.len())
+        let end = requested_end.min(buffer.len);
+        let blocks = buffer.bytes_mut(0..end.next_multiple_of(BLOCK_LEN));
+        let read_len = self.read_blocks(blocks, offset - offset % BLOCK_BYTES)?;
+        // The file may end within the requested bytes, or even before them.
+        let data = buffer.bytes(block_offset.min(read_len)..end.min(read_len));
+        buf[..data.len()].copy_from_slice(data);
+        Ok(data.len())
     }
 
     fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {

@@ -23,7 +23,11 @@ pub fn create_dir_durable(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
         None => return Ok(true),
     };
     let is_new = !disk.exists(path)?;
-    let is_above_durable = disk.exists(parent)? || create_dir_durable(disk, parent)?;
+    let is_above_durable = if disk.exists(parent)? {
+        true
+    } else {
+        create_dir_durable(disk, parent)?
+    };
     if is_new {
         disk.create_dir_all(path)?;
     }

@@ -17,23 +17,17 @@ const PERMISSION_BITS: u32 = 0o7777;
 /// the name. The kind of the error stays the same. Errors of other kinds are returned unchanged.
 #[must_use]
 pub fn explain(path: &Path, error: io::Error) -> io::Error {
-    match error.kind() {
-        ErrorKind::PermissionDenied => match nearest_existing(path) {
-            Some((denied_path, metadata)) => append_hint(
-                &error,
-                &Ownership::from_metadata(&metadata).explain(&denied_path),
-            ),
-            None => error,
-        },
-        ErrorKind::ReadOnlyFilesystem => append_hint(&error, "remount the file system read-write"),
-        ErrorKind::StorageFull => {
-            let nearest = nearest_existing(path).map(|(nearest, _)| nearest);
-            match nearest.and_then(|nearest| rustix::fs::statvfs(&nearest).ok()) {
-                Some(left) => append_hint(&error, &space_left(&left)),
-                None => error,
-            }
+    let hint = match error.kind() {
+        ErrorKind::PermissionDenied => permission_hint(path),
+        ErrorKind::StorageFull => space_hint(path),
+        ErrorKind::ReadOnlyFilesystem => {
+            return append_hint(&error, "remount the file system read-write");
         }
-        _ => error,
+        _ => None,
+    };
+    match hint {
+        Some(hint) => append_hint(&error, &hint),
+        None => error,
     }
 }
 
@@ -65,6 +59,19 @@ pub(crate) fn explain_lock(error: io::Error) -> io::Error {
     }
 }
 
+/// Describes the owner and the mode of the file or directory that has denied an access to `path`.
+fn permission_hint(path: &Path) -> Option<String> {
+    let (denied_path, metadata) = nearest_existing(path)?;
+    Some(Ownership::from_metadata(&metadata).explain(&denied_path))
+}
+
+/// Describes the free space of the file system of `path`.
+fn space_hint(path: &Path) -> Option<String> {
+    let (existing_path, _) = nearest_existing(path)?;
+    let stats = rustix::fs::statvfs(&existing_path).ok()?;
+    Some(space_left(&stats))
+}
+
 fn append_hint(error: &io::Error, explanation: &str) -> io::Error {
     io::Error::new(error.kind(), format!("{error}: {explanation}"))
 }
@@ -83,24 +90,25 @@ struct Ownership {
     mode: u32,
     is_dir: bool,
     /// User and group of this process.
-    own: (u32, u32),
+    process: (u32, u32),
 }
 
 impl Ownership {
     fn from_metadata(metadata: &Metadata) -> Self {
-        let own = (rustix::process::geteuid(), rustix::process::getegid());
+        let process_user = rustix::process::geteuid().as_raw();
+        let process_group = rustix::process::getegid().as_raw();
         Self {
             owner: (metadata.uid(), metadata.gid()),
             mode: metadata.mode() & PERMISSION_BITS,
             is_dir: metadata.is_dir(),
-            own: (own.0.as_raw(), own.1.as_raw()),
+            process: (process_user, process_group),
         }
     }
 
     /// Returns the hint for a denied access to `path`: who owns it, and how to fix the permissions.
     fn explain(&self, path: &Path) -> String {
         let (user, group) = self.owner;
-        let (own_user, own_group) = self.own;
+        let (own_user, own_group) = self.process;
         let mut text = format!(
             "{} belongs to user {user}, group {group}, with mode {:04o}, and this process runs as user {own_user}, group \
              {own_group}: ",
@@ -147,7 +155,7 @@ mod tests {
             owner: (owner, 8),
             mode,
             is_dir: true,
-            own: (own, 9),
+            process: (own, 9),
         };
         ownership.explain(Path::new("/d"))
     }

@@ -67,8 +67,14 @@ impl<'a> Location<'a> {
             return Ok(());
         }
         let mut created = fs::mkdirat(self.dir, self.relative, DIRECTORY_MODE);
-        if let (Err(Errno::NOENT), Some(relative)) = (created, self.relative.parent()) {
-            Location { relative, ..self }.create_dir_all(on_created)?;
+        if created == Err(Errno::NOENT)
+            && let Some(parent) = self.relative.parent()
+        {
+            let parent = Location {
+                relative: parent,
+                ..self
+            };
+            parent.create_dir_all(on_created)?;
             created = fs::mkdirat(self.dir, self.relative, DIRECTORY_MODE);
         }
         match created {
@@ -156,6 +162,7 @@ impl<'a> Location<'a> {
         figures_of(&self.open_with(system::HANDLE_ONLY).ok()?.into())
     }
 
+    /// Returns the space that this process may still use on the file system, or `None` if that reports no figures.
     pub(crate) fn free_space(self) -> io::Result<Option<FreeSpace>> {
         let handle = std::fs::File::from(self.open_with(system::HANDLE_ONLY)?);
         let device = handle.metadata()?.dev();
@@ -171,6 +178,7 @@ impl<'a> Location<'a> {
         Ok(Some(FreeSpace { bytes, device }))
     }
 
+    /// Returns true if another process holds an `fcntl` lock on the file.
     pub(crate) fn has_record_lock(self) -> io::Result<bool> {
         let file = self.open_with(OFlags::RDONLY)?;
         match fcntl_getlk(&file, &Flock::from(FlockType::WriteLock)) {

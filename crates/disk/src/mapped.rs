@@ -29,7 +29,7 @@ impl Mapped {
         }
         match map_file(file) {
             Ok(map) => {
-                // That fails for an unreadable block, and always before Linux 5.14.
+                // Populating the map fails for an unreadable block, and always before Linux 5.14. Plain reads tell the two apart.
                 if system::populate(&map).is_err() {
                     check_readable(file, len)?;
                 }

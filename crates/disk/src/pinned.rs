@@ -86,9 +86,11 @@ impl PinnedDisk {
             let Some(file) = handle.upgrade() else {
                 continue;
             };
-            let misses = |path: &PathBuf| leads_to(&self.absolute(path), &*file) == Some(false);
+            let leads_elsewhere =
+                |path: &PathBuf| leads_to(&self.absolute(path), &*file) == Some(false);
+            let is_unreachable = paths.iter().all(leads_elsewhere);
             // This disk may have renamed or removed the file meanwhile.
-            if paths.iter().all(misses) && self.names.lock().has_file(&path, &handle) {
+            if is_unreachable && self.names.lock().has_file(&path, &handle) {
                 return Some(path);
             }
         }
@@ -131,6 +133,7 @@ impl PinnedDisk {
         self.find(path).location().sync_dir()
     }
 
+    /// Splits a path into the innermost pinned directory around it, if there is one, and the part below that.
     fn find<'a>(&self, path: &'a Path) -> Found<'a> {
         let names = self.names.lock();
         for ancestor in path.ancestors() {
@@ -160,6 +163,7 @@ impl PinnedDisk {
         }
     }
 
+    /// Opens a file. If it is writable, records it under its resolved name for [`Self::find_lost_file`].
     fn open_real(&self, path: &Path, mode: OpenMode) -> io::Result<RealFile> {
         let file = RealFile::new(self.open_std(path, mode)?);
         if mode != OpenMode::Read {
@@ -180,23 +184,27 @@ impl PinnedDisk {
 
     /// Records that an open file has the name `path`, if another process has given it that name.
     fn adopt_name(&self, path: &Path) {
-        let (Ok(None), Ok(Some(named))) = (self.read_link(path), self.find(path).location().stat())
-        else {
+        // Only a name that exists and is no symbolic link can be that of an open file.
+        let link_target = self.read_link(path);
+        let stat = self.find(path).location().stat();
+        let (Ok(None), Ok(Some(named_stat))) = (link_target, stat) else {
             return;
         };
         let files = self.names.lock().files.clone();
-        for (former, handle) in files {
-            let open = handle.upgrade().and_then(|file| fstat(&*file).ok());
-            if former != path && open.is_some_and(|open| identity(open) == identity(named)) {
+        for (former_path, handle) in files {
+            let open_stat = handle.upgrade().and_then(|file| fstat(&*file).ok());
+            let is_same_file = open_stat.is_some_and(|stat| identity(stat) == identity(named_stat));
+            if is_same_file && former_path != path {
                 let mut names = self.names.lock();
-                let renamed = names.forget(&former);
+                let renamed = names.forget(&former_path);
                 names.remember(path, renamed);
             }
         }
     }
 
-    /// Creates a link again that another process has deleted. Otherwise a replacement of its target would take the link's name, and
-    /// leave the target behind with old content.
+    /// Recreates a link that another process has deleted, and returns its target. Returns `None` if there is nothing to recreate.
+    ///
+    /// Without the link, a replacement of its target would take the link's name, and leave the target behind with old content.
     fn restore_link(&self, path: &Path) -> io::Result<Option<PathBuf>> {
         let Some(target) = self.names.lock().links.get(path).cloned() else {
             return Ok(None);
@@ -302,9 +310,10 @@ impl Disk for PinnedDisk {
         }
         let handle = self.find(path).location().open_dir()?;
         let mut absolute = std::path::absolute(self.absolute(path))?;
-        // The working directory may have been hidden by a mount before this process started.
-        if self.find(path).dir.is_none() && leads_to(&absolute, &handle) != Some(true) {
-            path.clone_into(&mut absolute);
+        // The working directory may have been hidden by a mount before this process started. Only the given path leads here then.
+        let is_outermost = self.find(path).dir.is_none();
+        if is_outermost && leads_to(&absolute, &handle) != Some(true) {
+            absolute = path.to_owned();
         }
         let dir = Arc::new(PinnedDir { handle, absolute });
         self.names.lock().dirs.insert(path.to_owned(), dir);

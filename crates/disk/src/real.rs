@@ -160,9 +160,13 @@ impl File for RealFile {
     }
 
     fn read_cached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
-        // If the cause is not the cache, the caller's ordinary read reports it.
-        let is_read = || system::read_without_wait(&self.0, buf, offset).ok() == Some(buf.len());
-        match self.1.try_read(is_read) {
+        let Self(file, open_misses) = self;
+        // Any failure counts as a miss. If the cause is not the cache, the caller's ordinary read reports it.
+        let fill_from_cache = || {
+            let count = system::read_without_wait(file, buf, offset);
+            count.is_ok_and(|count| count == buf.len())
+        };
+        match open_misses.try_read(fill_from_cache) {
             true => Ok(()),
             false => Err(io::ErrorKind::WouldBlock.into()),
         }

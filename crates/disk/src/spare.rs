@@ -18,17 +18,16 @@ pub fn check_spare_space(dir: &Path, needed_bytes: u64) -> io::Result<()> {
     check(Location::of(dir), needed_bytes)
 }
 
+/// Does the work of [`check_spare_space`].
 pub(crate) fn check(dir: Location<'_>, needed_bytes: u64) -> io::Result<()> {
-    let Some(found) = dir.file_system() else {
+    let Some(stats) = dir.file_system() else {
         return Ok(());
     };
-    // The other program may not be able to use the blocks that are reserved for root.
-    let usable = found
-        .f_blocks
-        .saturating_sub(found.f_bfree)
-        .saturating_add(found.f_bavail);
-    let [total, free] =
-        [usable, found.f_bavail].map(|blocks| blocks.saturating_mul(found.f_frsize));
+    // The blocks that are reserved for root do not count, because another program may not be able to use them.
+    let used_blocks = stats.f_blocks.saturating_sub(stats.f_bfree);
+    let usable_blocks = used_blocks.saturating_add(stats.f_bavail);
+    let total = usable_blocks.saturating_mul(stats.f_frsize);
+    let free = stats.f_bavail.saturating_mul(stats.f_frsize);
     let spare = spare_bytes(total);
     if free >= spare.saturating_add(needed_bytes) {
         return Ok(());

@@ -218,6 +218,7 @@ impl SimDisk {
 }
 
 impl SimDisk {
+    /// Opens or creates a file. `direct` only affects the block size that the file reports.
     fn open_with(&self, path: &Path, mode: OpenMode, direct: bool) -> io::Result<Box<dyn File>> {
         let mut state = self.state.lock();
         state.begin(OperationKind::Open, path)?;
@@ -343,16 +344,17 @@ impl File for SimFile {
         let fault = state.begin(OperationKind::Read, &self.path)?;
         let content = &state.tree.file(self.id)?.content;
         let start = usize::try_from(offset).unwrap_or(usize::MAX);
-        let from = content.bytes().get(start..).unwrap_or_default();
-        let mut count = from.len().min(buf.len());
+        let available = content.bytes().get(start..).unwrap_or_default();
+        let mut count = available.len().min(buf.len());
         if content.is_unreadable(start, start.saturating_add(count)) {
             state.record_fault_event(FaultEvent::Unreadable);
             return Err(io_error());
         }
         if fault == Some(Fault::ShortRead) && count > 1 {
+            // A short read returns at least one byte, because 0 would mean the end of the file.
             count = 1 + state.random.index(count - 1);
         }
-        buf[..count].copy_from_slice(&from[..count]);
+        buf[..count].copy_from_slice(&available[..count]);
         if fault == Some(Fault::FlipBit) {
             flip_bit(&mut buf[..count], &mut state.random);
         }
@@ -364,7 +366,7 @@ impl File for SimFile {
     fn read_cached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
         let start = memory_position(offset)?;
         let end = start.saturating_add(buf.len());
-        // It does not wait for a disk that hangs.
+        // `SimDisk::hang` holds the lock, and this call must not wait for a disk that hangs.
         let is_cached = self.state.try_lock().is_some_and(|state| {
             let file = state.tree.file(self.id);
             file.is_ok_and(|file| file.content.is_cached(start, end))
@@ -385,6 +387,7 @@ impl File for SimFile {
         let fault = state.begin(OperationKind::Write, &self.path)?;
         let bytes = bufs.concat();
         let len = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
+        // The end of the write must be within the size limit too.
         memory_position(offset.saturating_add(len))?;
         state.write(self.id, &bytes, memory_position(offset)?, fault)
     }

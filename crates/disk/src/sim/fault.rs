@@ -177,11 +177,15 @@ impl FaultPlan {
         if let Some(position) = planned {
             return Some(self.planned.remove(position).fault);
         }
-        let hit = self.rates.iter().find(|rate| {
-            rate.kind == kind
-                && rate.fault.fits(kind)
-                && random.below(u64::from(RATE_SCALE)) < u64::from(rate.per_million)
-        });
-        hit.map(|rate| rate.fault)
+        for rate in &self.rates {
+            if rate.kind != kind || !rate.fault.fits(kind) {
+                continue;
+            }
+            let roll = random.below(u64::from(RATE_SCALE));
+            if roll < u64::from(rate.per_million) {
+                return Some(rate.fault);
+            }
+        }
+        None
     }
 }

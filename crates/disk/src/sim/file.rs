@@ -133,6 +133,7 @@ impl Content {
         }
     }
 
+    /// Writes bytes without syncing them, and extends the file if needed. The written sectors become readable and uncached.
     pub(super) fn write(&mut self, bytes: &[u8], offset: usize) {
         if bytes.is_empty() {
             return;
@@ -156,25 +157,24 @@ impl Content {
     pub(super) fn punch_hole(&mut self, bytes: std::ops::Range<usize>) {
         let end = bytes.end.min(self.current.len());
         self.write(&vec![0; end.saturating_sub(bytes.start)], bytes.start);
-        if let Some(sectors) = self
-            .reserved
-            .get_mut(bytes.start.div_ceil(SECTOR_BYTES)..end / SECTOR_BYTES)
-        {
+        let whole_sectors = bytes.start.div_ceil(SECTOR_BYTES)..end / SECTOR_BYTES;
+        if let Some(sectors) = self.reserved.get_mut(whole_sectors) {
             sectors.fill(false);
         }
     }
 
+    /// Truncates the file or extends it with zeros, and remembers what a power loss may restore.
     pub(super) fn set_len(&mut self, len: usize) {
         if len == self.current.len() {
             return;
         }
-        for sector in sectors_of(len, self.current.len()) {
-            self.save_version(sector);
-        }
         if len < self.current.len() {
-            let sectors = len.div_ceil(SECTOR_BYTES);
-            self.reserved.truncate(sectors);
-            self.unreadable.split_off(&sectors);
+            for sector in sectors_of(len, self.current.len()) {
+                self.save_version(sector);
+            }
+            let sector_count = len.div_ceil(SECTOR_BYTES);
+            self.reserved.truncate(sector_count);
+            self.unreadable.retain(|sector| *sector < sector_count);
         }
         self.current.resize(len, 0);
         if self.lengths.len() >= LENGTHS_MAX {
@@ -211,30 +211,35 @@ impl Content {
         self.dirty.keys().copied()
     }
 
-    /// Returns the content after a power loss. The callbacks choose which version of the size and of each unsynced
-    /// sector survives, where 0 is the durable one: `length` gets the number of versions, `sector` the sector and its
-    /// number of versions.
+    /// Returns the content after a power loss.
+    ///
+    /// The callbacks choose which version survives. Version 0 is the durable one, and the last one is the current one.
+    /// `choose_length` gets the number of versions of the size. `choose_sector` gets each unsynced sector and its number of versions.
     pub(super) fn after_power_loss(
         &self,
-        length: impl FnOnce(usize) -> usize,
-        mut sector: impl FnMut(usize, usize) -> usize,
+        choose_length: impl FnOnce(usize) -> usize,
+        mut choose_sector: impl FnMut(usize, usize) -> usize,
     ) -> Vec<u8> {
-        let len = match length(self.lengths.len() + 1) {
+        let len = match choose_length(self.lengths.len() + 1) {
             0 => self.durable_len,
             choice => self.lengths.get(choice - 1).copied().unwrap_or(self.len()),
         };
+        // Begin with the current content, and copy older versions of sectors over it.
         let mut bytes = self.current.clone();
-        let whole = bytes.len().max(len).next_multiple_of(SECTOR_BYTES);
-        bytes.resize(whole, 0);
-        for (at, image) in &self.dropped {
-            copy_sector(&mut bytes, *at, image);
+        let padded_len = bytes.len().max(len).next_multiple_of(SECTOR_BYTES);
+        bytes.resize(padded_len, 0);
+        for (&sector, image) in &self.dropped {
+            copy_sector(&mut bytes, sector, image);
         }
-        for (at, versions) in &self.dirty {
+        let is_truncation_lost = len > self.current.len();
+        for (&sector, older_versions) in &self.dirty {
             // If the file was truncated and that is not durable, the current zeros are not a version of the sector.
-            let was_cut = at * SECTOR_BYTES >= self.current.len() && len > self.current.len();
-            let choices = versions.len() + usize::from(!was_cut);
-            if let Some(image) = versions.get(sector(*at, choices)) {
-                copy_sector(&mut bytes, *at, image);
+            let was_cut_off = sector * SECTOR_BYTES >= self.current.len();
+            let has_current_version = !(was_cut_off && is_truncation_lost);
+            let version_count = older_versions.len() + usize::from(has_current_version);
+            let choice = choose_sector(sector, version_count);
+            if let Some(image) = older_versions.get(choice) {
+                copy_sector(&mut bytes, sector, image);
             }
         }
         bytes.truncate(len);
@@ -264,6 +269,7 @@ impl Content {
                 versions.later.push(image);
             }
             Entry::Vacant(entry) => {
+                // If a failed sync has dropped the sector, its durable version is older than the current one.
                 entry.insert(Versions {
                     durable: self.dropped.remove(&sector).unwrap_or(image),
                     later: Vec::new(),

@@ -86,10 +86,14 @@ impl State {
     /// returns a fault that the caller must simulate, such as a flipped bit.
     pub(super) fn begin(&mut self, kind: OperationKind, path: &Path) -> io::Result<Option<Fault>> {
         let index = self.operations;
-        match &mut self.power_off_before {
-            Some((wanted, 0)) if *wanted == kind => self.power_off_at = Some(index),
-            Some((wanted, spared)) if *wanted == kind => *spared -= 1,
-            _ => {}
+        if let Some((counted_kind, spared)) = &mut self.power_off_before
+            && *counted_kind == kind
+        {
+            if *spared == 0 {
+                self.power_off_at = Some(index);
+            } else {
+                *spared -= 1;
+            }
         }
         if self.power_off_at.is_some_and(|at| at <= index) {
             return Err(io::Error::other("simulated power loss"));
@@ -190,31 +194,32 @@ impl State {
         let Some(capacity) = self.capacity_bytes else {
             return Ok(len);
         };
-        let used: usize = self
+        let used_sectors: usize = self
             .tree
             .files()
             .map(|(_, file)| file.content.reserved_sectors())
             .sum();
-        let capacity = usize::try_from(capacity).unwrap_or(usize::MAX) / SECTOR_BYTES;
-        let free = capacity.saturating_sub(used);
+        let total_sectors = usize::try_from(capacity).unwrap_or(usize::MAX) / SECTOR_BYTES;
+        let free_sectors = total_sectors.saturating_sub(used_sectors);
         let content = &self.tree.file(id)?.content;
         let end = offset.saturating_add(len);
-        if content.unreserved_sectors(offset, end) <= free {
+        if content.unreserved_sectors(offset, end) <= free_sectors {
             return Ok(len);
         }
-        let mut fitting = 0;
-        while fitting < len {
-            let next = (offset + fitting + 1)
-                .next_multiple_of(SECTOR_BYTES)
-                .min(end);
-            if content.unreserved_sectors(offset, next) > free {
+        // Extend the range one sector at a time, as long as it fits.
+        let mut fitting_bytes = 0;
+        while fitting_bytes < len {
+            let next_sector_end = (offset + fitting_bytes + 1).next_multiple_of(SECTOR_BYTES);
+            let candidate_end = next_sector_end.min(end);
+            if content.unreserved_sectors(offset, candidate_end) > free_sectors {
                 break;
             }
-            fitting = next - offset;
+            fitting_bytes = candidate_end - offset;
         }
-        Ok(fitting)
+        Ok(fitting_bytes)
     }
 
+    /// Lists the items that are not durable: the names first, then the size and the sectors of each file.
     pub(super) fn unsynced(&self) -> Vec<Unsynced> {
         let names = (0..self.tree.pending_changes())
             .map(|position| Unsynced::Name(self.tree.pending_name(position)));
@@ -238,7 +243,9 @@ impl State {
         state
     }
 
+    /// Returns the state after a power loss in which `policy` chooses the unsynced items that survive.
     pub(super) fn after_power_loss(&self, policy: &CrashPolicy) -> State {
+        // Of an item's `choices`, 0 is the durable version and the last one is the newest.
         let (tree, seed) = match policy {
             CrashPolicy::KeepNone => (self.tree_after(|_, _| 0), 0),
             CrashPolicy::KeepAll => (self.tree_after(|_, choices| choices - 1), 0),
@@ -269,22 +276,23 @@ impl State {
     /// Returns the tree after a power loss. `choose` gets each item of `unsynced`, in that order, with its number of
     /// versions, and returns the version that survives; 0 is the durable one.
     fn tree_after(&self, choose: impl FnMut(Item, usize) -> usize) -> Tree {
+        // Several callbacks share `choose`.
         let choose = std::cell::RefCell::new(choose);
-        // The tree needs the names last, so they are chosen first to keep the order of `unsynced`.
-        let names: Vec<bool> = (0..self.tree.pending_changes())
-            .map(|_| choose.borrow_mut()(Item::Name, 2) == 1)
+        let choose = |item, choices| choose.borrow_mut()(item, choices);
+        // The tree needs the names last, so they are chosen first to keep the order of `unsynced`. A change of a name has two
+        // versions: 0 if it is lost, and 1 if it is kept.
+        let is_name_kept: Vec<bool> = (0..self.tree.pending_changes())
+            .map(|_| choose(Item::Name, 2) == 1)
             .collect();
+        // A size with only one version is durable, and so is not an item.
+        let choose_length = |choices| match choices {
+            1 => 0,
+            _ => choose(Item::Length, choices),
+        };
+        let choose_sector = |sector, choices| choose(Item::Sector(sector), choices);
         self.tree.after_power_loss(
-            |position| names.get(position) == Some(&true),
-            |_, content: &Content| {
-                content.after_power_loss(
-                    |choices| match choices {
-                        1 => 0,
-                        _ => choose.borrow_mut()(Item::Length, choices),
-                    },
-                    |sector, choices| choose.borrow_mut()(Item::Sector(sector), choices),
-                )
-            },
+            |position| is_name_kept.get(position) == Some(&true),
+            |_, content: &Content| content.after_power_loss(choose_length, choose_sector),
         )
     }
 }
@@ -301,8 +309,11 @@ enum Item {
 /// eight.
 struct CrashSampler<'a> {
     random: &'a mut SplitMix64,
+    /// Probability that an item is kept, in eighths.
     keep_of_eight: u64,
+    /// Number of adjacent sectors that are kept or lost together.
     unit_sectors: usize,
+    /// The unit of the previous item if that was a sector, and true if it is kept.
     last: Option<(usize, bool)>,
 }
 
@@ -324,7 +335,7 @@ impl CrashSampler<'_> {
             Item::Sector(sector) => {
                 let unit = sector / self.unit_sectors;
                 match self.last {
-                    Some((last, keep)) if last == unit => keep,
+                    Some((last_unit, keep)) if last_unit == unit => keep,
                     _ => {
                         let keep = self.random.below(8) < self.keep_of_eight;
                         self.last = Some((unit, keep));

@@ -64,17 +64,14 @@ impl Tree {
         }
     }
 
+    /// Returns the node at a path, by the current names.
     pub(super) fn find(&self, path: &Path) -> io::Result<NodeId> {
-        let mut at = ROOT;
+        let mut id = ROOT;
         for name in names_of(path)? {
-            let dir = self.dir(at)?;
-            at = dir
-                .current
-                .get(name)
-                .copied()
-                .ok_or_else(|| not_found(path))?;
+            let child = self.dir(id)?.current.get(name).copied();
+            id = child.ok_or_else(|| not_found(path))?;
         }
-        Ok(at)
+        Ok(id)
     }
 
     /// Returns the directory that holds the last name of the path, and that name.
@@ -83,13 +80,14 @@ impl Tree {
         let last = names
             .pop()
             .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "the root has no name"))?;
-        let mut at = ROOT;
+        let mut parent = ROOT;
         for name in names {
-            let next = self.dir(at)?.current.get(name).copied();
-            at = next.ok_or_else(|| not_found(path))?;
+            let child = self.dir(parent)?.current.get(name).copied();
+            parent = child.ok_or_else(|| not_found(path))?;
         }
-        self.dir(at)?;
-        Ok((at, last))
+        // The parent must be a directory too.
+        self.dir(parent)?;
+        Ok((parent, last))
     }
 
     pub(super) fn exists(&self, path: &Path) -> bool {
@@ -140,19 +138,20 @@ impl Tree {
         Ok(id)
     }
 
+    /// Creates the missing directories of a path. Fails if one of its names is a file.
     pub(super) fn create_dir_all(&mut self, path: &Path) -> io::Result<()> {
-        let mut at = ROOT;
+        let mut dir = ROOT;
         for name in names_of(path)? {
-            at = match self.dir(at)?.current.get(name) {
-                Some(next) => *next,
+            dir = match self.dir(dir)?.current.get(name) {
+                Some(existing) => *existing,
                 None => {
-                    let id = self.add(Node::Dir(DirNode::default()));
-                    self.change(vec![change(at, name, Some(id))]);
-                    id
+                    let created = self.add(Node::Dir(DirNode::default()));
+                    self.change(vec![change(dir, name, Some(created))]);
+                    created
                 }
             };
         }
-        self.dir(at).map(|_| ())
+        self.dir(dir).map(|_| ())
     }
 
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
@@ -177,12 +176,11 @@ impl Tree {
     /// Fails unless a rename of the node `id` may replace the node `target`: both are files, or both are directories
     /// and `target` is empty.
     fn check_replaceable(&self, id: NodeId, target: NodeId) -> io::Result<()> {
-        match (self.dir(id).is_ok(), self.dir(target)) {
-            (false, Ok(_)) => Err(io::ErrorKind::IsADirectory.into()),
-            (true, Err(_)) => Err(io::ErrorKind::NotADirectory.into()),
-            (true, Ok(dir)) if !dir.current.is_empty() => {
-                Err(io::ErrorKind::DirectoryNotEmpty.into())
-            }
+        let is_source_dir = self.dir(id).is_ok();
+        match self.dir(target) {
+            Ok(_) if !is_source_dir => Err(io::ErrorKind::IsADirectory.into()),
+            Ok(dir) if !dir.current.is_empty() => Err(io::ErrorKind::DirectoryNotEmpty.into()),
+            Err(_) if is_source_dir => Err(io::ErrorKind::NotADirectory.into()),
             _ => Ok(()),
         }
     }
@@ -208,13 +206,13 @@ impl Tree {
     pub(super) fn sync_dir(&mut self, path: &Path) -> io::Result<()> {
         let id = self.find(path)?;
         self.dir(id)?;
-        let (done, pending) = std::mem::take(&mut self.pending)
-            .into_iter()
-            .partition(|change| change.0.iter().any(|name| name.dir == id));
-        self.pending = pending;
-        let done: Vec<DirChange> = done;
-        for change in &done {
-            self.make_durable(change);
+        for change in std::mem::take(&mut self.pending) {
+            let touches_dir = change.0.iter().any(|name| name.dir == id);
+            if touches_dir {
+                self.make_durable(&change);
+            } else {
+                self.pending.push(change);
+            }
         }
         self.forget_unreachable();
         Ok(())
@@ -327,14 +325,14 @@ impl Tree {
     /// Removes nodes that have no current, durable or pending name and no open handle.
     fn forget_unreachable(&mut self) {
         let mut reached = BTreeSet::from([ROOT]);
-        let mut open = vec![ROOT];
+        let mut to_visit = vec![ROOT];
         let pending = self.pending.iter().flat_map(|change| &change.0);
-        open.extend(pending.filter_map(|name| name.to));
-        while let Some(id) = open.pop() {
+        to_visit.extend(pending.filter_map(|name| name.to));
+        while let Some(id) = to_visit.pop() {
             reached.insert(id);
             if let Some(Node::Dir(dir)) = self.nodes.get(&id) {
                 let names = dir.current.values().chain(dir.durable.values());
-                open.extend(names.filter(|id| !reached.contains(id)));
+                to_visit.extend(names.filter(|id| !reached.contains(id)));
             }
         }
         self.nodes.retain(|id, node| {

@@ -58,12 +58,14 @@ impl Summary {
         };
         let txn = backend.read()?;
         for table in SUMMARY_TABLES {
-            let mut last: Option<Bytes> = None;
+            let mut last_key: Option<Bytes> = None;
             loop {
-                let from = last.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+                let from = last_key
+                    .as_deref()
+                    .map_or(Bound::Unbounded, Bound::Excluded);
                 let rows = txn.scan(table, from, BATCH_ROWS)?;
                 let Some((key, _)) = rows.last() else { break };
-                last = Some(key.clone());
+                last_key = Some(key.clone());
                 for (key, value) in &rows {
                     summary.add_row(table, key, value)?;
                 }
@@ -157,10 +159,13 @@ impl Database {
     /// cluster version is newer than 3.8.
     pub(crate) fn open(disk: &dyn Disk, path: PathBuf) -> Result<Self, Error> {
         let has_content = exists(disk, &path)? && file_bytes(disk, &path)? > 0;
-        let image = has_content.then(|| ImageReader::open(disk, &path));
-        let image = image.transpose().map_err(database_error(&path))?;
-        let summary = image.as_ref().map(Summary::of_image).transpose();
-        let summary = summary.map_err(database_error(&path))?.unwrap_or_default();
+        let mut image = None;
+        let mut summary = Summary::default();
+        if has_content {
+            let reader = ImageReader::open(disk, &path).map_err(database_error(&path))?;
+            summary = Summary::of_image(&reader).map_err(database_error(&path))?;
+            image = Some(reader);
+        }
         check_version(&path, &summary.storage_version)?;
         check_version(&path, &summary.membership.version)?;
         Ok(Self {
@@ -181,13 +186,15 @@ impl Database {
     /// Returns true if the file is a backup, which ends with its hash. Reads the whole file then, and fails if the hash is
     /// wrong.
     pub(crate) fn is_backup(&self) -> Result<bool, Error> {
-        let status = self.image.as_ref().map(ImageReader::check_hash).transpose();
-        match status.map_err(database_error(&self.path))? {
-            Some(HashStatus::Broken) => Err(database_error(&self.path)(ImageError::BrokenSeal(
-                self.path.clone(),
-            ))),
-            status => Ok(status == Some(HashStatus::Whole)),
+        let Some(image) = &self.image else {
+            return Ok(false);
+        };
+        let status = image.check_hash().map_err(database_error(&self.path))?;
+        if status == HashStatus::Broken {
+            let error = ImageError::BrokenSeal(self.path.clone());
+            return Err(database_error(&self.path)(error));
         }
+        Ok(status == HashStatus::Whole)
     }
 
     /// Checks all pages and rows, and sets the row count, the estimated size and the revision.
@@ -207,6 +214,7 @@ impl Database {
         Ok(())
     }
 
+    /// Returns the rows of a table. There are none if etcd has not created the database yet.
     fn rows_of(&self, table: Table) -> impl Iterator<Item = Result<TableRow, Error>> {
         let name = table.name().as_bytes();
         let rows = self.image.iter().flat_map(move |image| image.rows(name));
@@ -238,16 +246,18 @@ impl Database {
         let rows = Table::ALL.into_iter().flat_map(|table| self.rows_of(table));
         for (count, row) in (1..).zip(rows) {
             let (table, key, value) = row?;
-            match table {
-                Table::Members | Table::MembersRemoved if membership.is_some() => continue,
-                Table::Meta if [CONSISTENT_INDEX_KEY, TERM_KEY, DIGEST_KEY].contains(&&key[..]) => {
-                    continue;
-                }
-                // `check` has seen only valid keys, but this second read of the file may return other bytes.
-                Table::Key if Revision::from_table_key(&key).is_none() => {
-                    return Err(database_error(&self.path)(unreadable_row(table)));
-                }
-                _ => {}
+            // The final transaction writes the new values of these rows.
+            let is_replaced = match table {
+                Table::Members | Table::MembersRemoved => membership.is_some(),
+                Table::Meta => [CONSISTENT_INDEX_KEY, TERM_KEY, DIGEST_KEY].contains(&key.as_ref()),
+                _ => false,
+            };
+            if is_replaced {
+                continue;
+            }
+            // `check` has seen only valid keys, but this second read of the file may return other bytes.
+            if table == Table::Key && Revision::from_table_key(&key).is_none() {
+                return Err(database_error(&self.path)(unreadable_row(table)));
             }
             batch_bytes += key.len() + value.len();
             batch.push((table, key, value));

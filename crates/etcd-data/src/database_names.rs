@@ -35,8 +35,9 @@ const NEW_LINK: &str = "quorate.db.link";
 const QUORATE_MAGIC: &[u8] = b"QUORATEB";
 /// Positions of the two copies of its header.
 const QUORATE_HEADERS_AT: [u64; 2] = [0, 4096];
-/// Bytes 16 to 19 of etcd's. Source: bbolt 1.5 `internal/common/types.go`.
+/// Magic number of etcd's database, and its position. Source: bbolt 1.5 `internal/common/types.go`.
 const BBOLT_MAGIC: [u8; 4] = 0xED0C_DAED_u32.to_le_bytes();
+const BBOLT_MAGIC_AT: u64 = 16;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Content {
@@ -61,10 +62,9 @@ pub fn link_database(disk: &dyn Disk, dirs: &Directories) -> Result<(), Error> {
     let new_link = dirs.snap.join(NEW_LINK);
     // A crash may have left it.
     let _ = disk.remove_file(&new_link);
-    if disk
-        .create_link(ETCD_DATABASE_FILE.as_ref(), &new_link)
-        .is_err()
-    {
+    let created = disk.create_link(ETCD_DATABASE_FILE.as_ref(), &new_link);
+    if created.is_err() {
+        // The file system may not support links.
         return Ok(());
     }
     dirs.rename(disk, &link, &file)?;
@@ -103,9 +103,11 @@ pub fn remove_link(disk: &dyn Disk, dirs: &Directories) -> Result<Option<PathBuf
             format: Format::Quorate,
         });
     }
-    // With the link, one rename is all, and a running member finds the file under the same path as before.
-    let lock = || dirs.lock_existing(disk, OpenMode::ReadWrite);
-    let _locks = dirs.lacks_link(disk)?.then(lock).transpose()?;
+    // With the link in place, a single rename suffices, and a running member still finds the file. So no lock is needed then.
+    let _locks = match dirs.lacks_link(disk)? {
+        true => Some(dirs.lock_existing(disk, OpenMode::ReadWrite)?),
+        false => None,
+    };
     dirs.unlink_database(disk)
 }
 
@@ -117,15 +119,16 @@ impl Directories {
     #[doc(hidden)]
     pub fn has_database(&self, disk: &dyn Disk, format: Format) -> Result<bool, Error> {
         let (link, file) = self.contents(disk)?;
-        let of_etcd = Content::Known(Format::Etcd);
-        Ok(match format {
-            Format::Quorate => link != Content::Missing && (link, file) != (of_etcd, of_etcd),
+        let etcd = Content::Known(Format::Etcd);
+        if format == Format::Quorate {
+            let both_lead_to_etcd = link == etcd && file == etcd;
+            return Ok(link != Content::Missing && !both_lead_to_etcd);
+        }
+        if file == Content::Unknown && link != Content::Unknown {
             // A damaged file that both names lead to is Quorate's.
-            Format::Etcd => {
-                file == of_etcd
-                    || file == Content::Unknown && link != file && !self.has_link(disk)?
-            }
-        })
+            return Ok(!self.has_link(disk)?);
+        }
+        Ok(file == etcd)
     }
 
     /// Returns true if `db` is a database of Quorate to which `quorate.db` is no link.
@@ -167,28 +170,32 @@ impl Directories {
             && *map(disk, &link)? != *map(disk, &file)?)
     }
 
-    /// Leaves the database only the name of its format, as a conversion needs it. Returns the new path of a second copy.
+    /// Undoes the link, so that the database has only the name of its format, as a conversion needs it. If there are two different
+    /// copies, it moves the unused one aside and returns its new path.
     pub(crate) fn unlink_database(&self, disk: &dyn Disk) -> Result<Option<PathBuf>, Error> {
         let link = self.database(Format::Quorate);
         let file = self.database(Format::Etcd);
-        let moved = match self.has_two_copies(disk)? {
-            true if self.find_database(disk)? == link => Some(self.move_aside(disk, &file)?),
-            true => Some(self.move_aside(disk, &link)?),
-            false => None,
-        };
+        let mut moved = None;
+        if self.has_two_copies(disk)? {
+            let used = self.find_database(disk)?;
+            let unused = if used == link { &file } else { &link };
+            moved = Some(self.move_aside(disk, unused)?);
+        }
         if self.lacks_link(disk)? {
             self.rename(disk, &file, &link)?;
             // The rename does nothing if both are hard links to one file.
             remove_if_exists(disk, &file)?;
         } else if self.has_any_link(disk)? {
-            match self.has_database(disk, Format::Quorate)? {
-                true => self.rename(disk, &file, &link)?,
-                false => disk.remove_file(&link).map_err(io_error("remove", &link))?,
+            if self.has_database(disk, Format::Quorate)? {
+                self.rename(disk, &file, &link)?;
+            } else {
+                disk.remove_file(&link).map_err(io_error("remove", &link))?;
             }
         }
         Ok(moved)
     }
 
+    /// Renames a file to the first free name `quorate.db.copy.N`, and returns that path.
     fn move_aside(&self, disk: &dyn Disk, path: &Path) -> Result<PathBuf, Error> {
         let aside = |number: u64| self.snap.join(format!("quorate.db.copy.{number}"));
         let mut number = 1;
@@ -242,6 +249,7 @@ impl Directories {
     }
 }
 
+/// Determines the format of a database file from its magic number.
 fn content(disk: &dyn Disk, path: &Path) -> Result<Content, Error> {
     if !exists(disk, path)? {
         return Ok(Content::Missing);
@@ -250,13 +258,19 @@ fn content(disk: &dyn Disk, path: &Path) -> Result<Content, Error> {
     let Ok(file) = disk.open(path, OpenMode::Read) else {
         return Ok(Content::Unknown);
     };
-    let has = |at: u64, magic: &[u8]| {
-        let mut found = vec![0; magic.len()];
-        read_exact_at(&*file, &mut found, at).is_ok() && found == magic
+    let has_magic = |offset: u64, magic: &[u8]| {
+        let mut stored = vec![0; magic.len()];
+        read_exact_at(&*file, &mut stored, offset).is_ok() && stored == magic
     };
-    Ok(match QUORATE_HEADERS_AT.map(|at| has(at, QUORATE_MAGIC)) {
-        [false, _] if has(16, &BBOLT_MAGIC) => Content::Known(Format::Etcd),
-        [false, false] => Content::Unknown,
-        _ => Content::Known(Format::Quorate),
+    let [has_first_header, has_second_header] =
+        QUORATE_HEADERS_AT.map(|offset| has_magic(offset, QUORATE_MAGIC));
+    Ok(if has_first_header {
+        Content::Known(Format::Quorate)
+    } else if has_magic(BBOLT_MAGIC_AT, &BBOLT_MAGIC) {
+        Content::Known(Format::Etcd)
+    } else if has_second_header {
+        Content::Known(Format::Quorate)
+    } else {
+        Content::Unknown
     })
 }

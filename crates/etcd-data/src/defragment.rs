@@ -35,6 +35,7 @@ pub fn defragment_etcd(disk: &dyn Disk, dirs: &Directories) -> Result<(), Error>
     sync_dir(disk, &dirs.snap)
 }
 
+/// Checks the database at `path`, and writes its rows to the new file `copy`. A first pass computes the layout of the copy.
 fn write_copy(disk: &dyn Disk, path: &Path, copy: &Path) -> Result<(), Error> {
     let image = ImageReader::open(disk, path).map_err(database_error(path))?;
     image.check().map_err(database_error(path))?;
@@ -44,12 +45,13 @@ fn write_copy(disk: &dyn Disk, path: &Path, copy: &Path) -> Result<(), Error> {
     let mut file = NewFile::create(disk, copy)?;
     let mut writer = ImageWriter::new(Vec::new(), layout).map_err(database_error(copy))?;
     copy_rows(&image, path, &mut writer, |output| {
-        match output.len() >= WRITE_BYTES {
-            true => file.append(&std::mem::take(output)),
-            false => Ok(()),
+        if output.len() >= WRITE_BYTES {
+            file.append(&std::mem::take(output))?;
         }
+        Ok(())
     })?;
-    file.append(&writer.finish().map_err(database_error(copy))?.0)?;
+    let (last_output, _) = writer.finish().map_err(database_error(copy))?;
+    file.append(&last_output)?;
     file.sync()
 }
 

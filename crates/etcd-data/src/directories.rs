@@ -85,6 +85,7 @@ impl Directories {
     pub(crate) fn segments(&self, disk: &dyn Disk) -> Result<Vec<Segment>, Error> {
         let segment = |name: String| {
             let (sequence, index) = name.strip_suffix(".wal")?.split_once('-')?;
+            // The index is not needed, but must be well-formed.
             parse_hex(index)?;
             Some(Segment {
                 sequence: parse_hex(sequence)?,
@@ -116,10 +117,9 @@ impl Directories {
         let mut head = [0; record::SEGMENT_HEAD_BYTES];
         match file.and_then(|file| read_exact_at(&*file, &mut head, 0)) {
             Ok(()) if record::is_segment_head(&head) => Ok(Some(Format::Etcd)),
-            Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => {
-                Err(io_error("read", &path)(error))
-            }
-            _ => Ok(Some(Format::Quorate)),
+            Ok(()) => Ok(Some(Format::Quorate)),
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(Some(Format::Quorate)),
+            Err(error) => Err(io_error("read", &path)(error)),
         }
     }
 

@@ -33,30 +33,40 @@ pub fn export_log(disk: &Arc<dyn Disk>, dirs: &Directories, target: &Path) -> Re
     written.inspect_err(|_| drop(disk.remove_file(&path)))
 }
 
+/// Converts the records of the log in `dirs` to etcd's format, writes them to `file` and syncs it. Returns the number of entries.
 fn copy(disk: &Arc<dyn Disk>, dirs: &Directories, mut file: NewFile) -> Result<u64, Error> {
     let mut writer = None;
-    let mut entries = 0;
-    let mut written = Ok(());
+    let mut entry_count = 0;
+    // The visitor cannot return an error, so it stores a failed write here and stops.
+    let mut write_result = Ok(());
     let mut visit = |record| {
-        match (record, &mut writer) {
-            (StoredRecord::Segment(identity), None) => writer = Some(LogWriter::new(identity)),
-            (StoredRecord::Segment(_), _) | (_, None) => {}
-            (StoredRecord::HardState(state), Some(writer)) => writer.hard_state(state),
-            (StoredRecord::Snapshot(mark), Some(writer)) => writer.snapshot(mark, None),
-            (StoredRecord::Entry(entry), Some(writer)) => {
-                entries += 1;
+        let Some(writer) = &mut writer else {
+            // The header of the first segment has the identity with which the output begins.
+            if let StoredRecord::Segment(identity) = record {
+                writer = Some(LogWriter::new(identity));
+            }
+            return true;
+        };
+        match record {
+            StoredRecord::Segment(_) => {}
+            StoredRecord::HardState(state) => writer.hard_state(state),
+            StoredRecord::Snapshot(mark) => writer.snapshot(mark, None),
+            StoredRecord::Entry(entry) => {
+                entry_count += 1;
                 writer.entry(&entry);
                 if writer.output.len() >= WRITE_BYTES {
-                    written = file.append(&std::mem::take(&mut writer.output));
+                    write_result = file.append(&std::mem::take(&mut writer.output));
                 }
             }
         }
-        written.is_ok()
+        write_result.is_ok()
     };
     LogReader::new(disk.clone(), &dirs.wal)
         .visit_records(&mut visit)
         .map_err(Error::Wal)?;
-    written?;
-    file.append(&writer.ok_or_else(|| dirs.log_missing())?.output)?;
-    file.sync().map(|()| entries)
+    write_result?;
+    let writer = writer.ok_or_else(|| dirs.log_missing())?;
+    file.append(&writer.output)?;
+    file.sync()?;
+    Ok(entry_count)
 }

@@ -134,10 +134,11 @@ pub fn take_over_if(
             progress(Progress::MovedSecondCopy { path });
         }
     }
-    if complete_interrupted(&**disk, dirs, || progress(Progress::Completing))?.is_none()
-        && !dirs.has_database(&**disk, Format::Etcd)?
-        && find_format(&**disk, dirs)? != Some(Format::Etcd)
-    {
+    let completed = complete_interrupted(&**disk, dirs, || progress(Progress::Completing))?;
+    let may_have_work = completed.is_some()
+        || dirs.has_database(&**disk, Format::Etcd)?
+        || find_format(&**disk, dirs)? == Some(Format::Etcd);
+    if !may_have_work {
         return Ok(None);
     }
     let mut locks = dirs.lock_existing(&**disk, OpenMode::ReadWrite)?;
@@ -155,7 +156,8 @@ pub fn take_over_if(
     let Some(mut plan) = Plan::read(&**disk, dirs, options.new_cluster.as_ref())? else {
         return remove_empty_database(&**disk, dirs).map(|()| None);
     };
-    check(plan.state.identity.member_id, &plan.final_members(&**disk)?).map_err(Error::Refused)?;
+    let members = plan.final_members(&**disk)?;
+    check(plan.state.identity.member_id, &members).map_err(Error::Refused)?;
     plan.keep_v2_keys(&**disk, options)?;
     journal::remove_staging(&**disk, dirs)?;
     let needed = plan.check(&**disk, dirs, options)?;
@@ -207,6 +209,7 @@ pub fn check_take_over(
     options: &Options,
     check: &Check<'_>,
 ) -> Result<Option<(MemberState, u64)>, Error> {
+    // This fails if the directory has two databases that do not belong together.
     dirs.find_database(disk)?;
     if exists(disk, &Journal::path(dirs))?
         || dirs.lacks_link(disk)?
@@ -217,7 +220,8 @@ pub fn check_take_over(
     let Some(mut plan) = Plan::read(disk, dirs, options.new_cluster.as_ref())? else {
         return Ok(None);
     };
-    check(plan.state.identity.member_id, &plan.final_members(disk)?).map_err(Error::Refused)?;
+    let members = plan.final_members(disk)?;
+    check(plan.state.identity.member_id, &members).map_err(Error::Refused)?;
     plan.keep_v2_keys(disk, options)?;
     let needed = plan.check(disk, dirs, options)?;
     Ok(Some((plan.state, needed.total_bytes())))
@@ -262,6 +266,7 @@ pub(crate) fn find_format(disk: &dyn Disk, dirs: &Directories) -> Result<Option<
     match format {
         // A conversion was interrupted while it moved the files, and its journal is in another `--wal-dir` than this one.
         None if exists(disk, &dirs.join(STAGING_DIR).snap)? => Err(dirs.log_missing()),
+        // A database of etcd is in the place of the one that belongs to Quorate's log. An empty one does not count.
         Some(Format::Etcd)
             if dirs.has_any_link(disk)? && dirs.log_format(disk)? == Some(Format::Quorate) =>
         {
@@ -315,16 +320,17 @@ fn write_log(
     let created = Wal::create(disk.clone(), &staging.wal, identity, options.wal.clone());
     let mut wal = created.map_err(Error::Wal)?;
     let mut append = |batch| wal.append(&[batch]).map(drop).map_err(Error::Wal);
+    // The first batch has the snapshot position, and the last one the hard state.
     let mut batch = Batch {
-        snapshot: Some(plan.mark).filter(|mark| mark.index > 0),
+        snapshot: (plan.mark.index > 0).then_some(plan.mark),
         ..Batch::default()
     };
-    let mut bytes = 0;
+    let mut batch_bytes = 0;
     let mut push = |entry: Entry| {
-        bytes += entry.data.len() as u64 + ENTRY_OVERHEAD_BYTES;
+        batch_bytes += entry.data.len() as u64 + ENTRY_OVERHEAD_BYTES;
         batch.entries.push(entry);
-        if bytes >= APPEND_BYTES {
-            bytes = 0;
+        if batch_bytes >= APPEND_BYTES {
+            batch_bytes = 0;
             append(std::mem::take(&mut batch))?;
         }
         Ok(())

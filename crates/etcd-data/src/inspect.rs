@@ -67,11 +67,13 @@ pub enum StartAction {
 pub fn inspect(disk: &Arc<dyn Disk>, dirs: &Directories) -> Result<Inspection, Error> {
     let is_converting = exists(&**disk, &Journal::path(dirs))?;
     let format = dirs.format(&**disk)?.filter(|_| !is_converting);
-    let name = match dirs.lacks_link(&**disk)? {
-        true => format.and(Some(Format::Etcd)),
-        false => format,
+    // Without the link, Quorate's database has only the name that etcd uses.
+    let database_path = match (format, dirs.lacks_link(&**disk)?) {
+        (None, _) => None,
+        (Some(_), true) => Some(dirs.database(Format::Etcd)),
+        (Some(format), false) => Some(dirs.database(format)),
     };
-    let database_bytes = match name.map(|name| dirs.database(name)) {
+    let database_bytes = match database_path {
         Some(path) if exists(&**disk, &path)? => file_bytes(&**disk, &path)?,
         _ => 0,
     };
@@ -123,7 +125,7 @@ fn start_action(
     }
 }
 
-/// Does the same as `start_action` for a directory of Quorate.
+/// Determines what a start would do with a directory of Quorate. Adds the damage and the member's state to `inspection`.
 fn restart_action(
     disk: &Arc<dyn Disk>,
     dirs: &Directories,
@@ -141,6 +143,8 @@ fn restart_action(
     };
     inspection.etcd_database_bytes = member.etcd_database_bytes();
     inspection.state = Some(member.state);
-    let fatal = findings.fatal.map(database_error(&path));
-    fatal.map_or(Ok(StartAction::Restart), Err)
+    match findings.fatal {
+        Some(error) => Err(database_error(&path)(error)),
+        None => Ok(StartAction::Restart),
+    }
 }

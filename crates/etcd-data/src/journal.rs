@@ -75,10 +75,9 @@ pub(crate) fn convert(
             create_dir(disk, dir)?;
         }
         write(&staging)?;
-        staging
-            .both()
-            .iter()
-            .try_for_each(|dir| sync_dir(disk, dir))?;
+        for dir in staging.both() {
+            sync_dir(disk, dir)?;
+        }
         locks.lock_member(disk, dirs)?;
         dirs.unlink_database(disk)?;
         KeptName::next(disk, dirs, from)
@@ -89,6 +88,7 @@ pub(crate) fn convert(
             let _ = remove_dir_with_files(disk, dir);
         }
     })?;
+    // Writing the journal commits the conversion.
     let journal = Journal {
         kept,
         step: Step::Keep,
@@ -147,6 +147,7 @@ impl Journal {
         replace_atomic(disk, &path, &bytes).map_err(io_error("write", &path))
     }
 
+    /// Decodes the shape in the header of this module. Returns `None` for anything else.
     fn decode(bytes: &[u8]) -> Option<Self> {
         let Frame::Record(record, _) = record::decode(bytes, 0, 0) else {
             return None;

@@ -103,10 +103,9 @@ pub fn drop_etcd_files(disk: &dyn Disk, dirs: &Directories) -> Result<Vec<KeptFi
     }
     for files in &kept {
         remove_dir_with_files(disk, &files.path)?;
-        files
-            .path
-            .parent()
-            .map_or(Ok(()), |dir| sync_dir(disk, dir))?;
+        if let Some(parent) = files.path.parent() {
+            sync_dir(disk, parent)?;
+        }
     }
     Ok(kept)
 }
@@ -115,9 +114,11 @@ pub fn drop_etcd_files(disk: &dyn Disk, dirs: &Directories) -> Result<Vec<KeptFi
 fn check_member(disk: &dyn Disk, dirs: &Directories) -> Result<(), Error> {
     let format = dirs.log_format(disk)?.ok_or_else(|| dirs.log_missing())?;
     let path = dirs.database(format);
-    if dirs.has_database(disk, format)? && file_bytes(disk, &path)? > 0
-        || format == Format::Quorate && dirs.lacks_link(disk)?
-    {
+    if dirs.has_database(disk, format)? && file_bytes(disk, &path)? > 0 {
+        return Ok(());
+    }
+    // Without the link, Quorate's database has only the name that etcd uses.
+    if format == Format::Quorate && dirs.lacks_link(disk)? {
         return Ok(());
     }
     let dir = dirs.data.clone();

@@ -107,14 +107,15 @@ impl Log {
     fn scan(disk: &dyn Disk, dirs: &Directories, mut scan: Scan) -> Result<Self, Error> {
         let segments = dirs.segments(disk)?;
         let mut torn_write = None;
-        let mut previous: Option<u64> = None;
+        let mut previous_sequence: Option<u64> = None;
         for (number, Segment { sequence, path }) in segments.iter().enumerate() {
-            if let Some(before) = previous.replace(*sequence)
-                && before.checked_add(1) != Some(*sequence)
+            if let Some(previous) = previous_sequence
+                && previous.checked_add(1) != Some(*sequence)
             {
-                let what = format!("it does not continue the previous segment {before:016x}");
+                let what = format!("it does not continue the previous segment {previous:016x}");
                 return Err(corrupt(path, 0, what));
             }
+            previous_sequence = Some(*sequence);
             let is_last = number + 1 == segments.len();
             torn_write = scan.read_segment(number, path, &map(disk, path)?, is_last)?;
         }
@@ -179,17 +180,18 @@ impl Log {
     ) -> Result<(), Error> {
         let mut entries = entries.into_iter().peekable();
         for (number, Segment { path, .. }) in self.segments.iter().enumerate() {
-            let is_here = |entry: &&Location| entry.position.segment == number;
-            if !entries.peek().is_some_and(is_here) {
+            let is_in_segment = |entry: &&Location| entry.position.segment == number;
+            if !entries.peek().is_some_and(is_in_segment) {
                 continue;
             }
             let bytes = map(disk, path)?;
-            while let Some(Location { position, crc, .. }) = entries.next_if(is_here) {
+            while let Some(Location { position, crc, .. }) = entries.next_if(is_in_segment) {
                 let entry = match record::decode(&bytes, position.offset, *crc) {
                     Frame::Record(record, _) => decode_entry(record.data.unwrap_or_default()),
                     _ => Err("the record has changed since it was first read".to_owned()),
                 };
-                visit(entry.map_err(|what| corrupt(path, position.offset, what))?)?;
+                let entry = entry.map_err(|what| corrupt(path, position.offset, what))?;
+                visit(entry)?;
             }
         }
         Ok(())
@@ -221,7 +223,11 @@ impl Scan {
                 }
                 // The checksum at the start of the next segment shows if records are missing here.
                 Frame::End if !is_last => break false,
-                Frame::End => break !record::is_zero(bytes.get(offset..).unwrap_or_default()),
+                // Data after the end is a part of a write whose beginning was lost.
+                Frame::End => {
+                    let after_end = bytes.get(offset..).unwrap_or_default();
+                    break !record::is_zero(after_end);
+                }
                 Frame::Torn if is_last => break true,
                 Frame::Torn => return Err(corrupt(path, offset, "record is incomplete")),
                 Frame::Damaged(what) => return Err(corrupt(path, offset, what)),
@@ -237,6 +243,7 @@ impl Scan {
         let crc = record.crc();
         let data = record.data.unwrap_or_default();
         match kind {
+            // Each segment begins with the checksum of the records before it. That of the first segment cannot be verified.
             record::CHECKSUM if self.position == Position::default() || crc == self.crc => {}
             record::CHECKSUM => {
                 return Err(format!(
@@ -277,11 +284,14 @@ impl Scan {
             cluster_id: metadata.cluster_id(),
             member_id: metadata.node_id(),
         };
-        match *self.identity.get_or_insert(found) {
-            _ if found.member_id == 0 => Err("the member ID is 0".to_owned()),
-            expected if expected == found => Ok(()),
-            expected => Err(format!("it belongs to {found}, expected {expected}")),
+        let expected = *self.identity.get_or_insert(found);
+        if found.member_id == 0 {
+            return Err("the member ID is 0".to_owned());
         }
+        if found != expected {
+            return Err(format!("it belongs to {found}, expected {expected}"));
+        }
+        Ok(())
     }
 
     /// Adds an entry. It replaces the entry with its index and all later ones. If it follows a gap, all earlier entries are
@@ -324,17 +334,22 @@ impl Scan {
             let index = snapshot.index();
             if index > self.hard_state.commit {
                 self.uncommitted.push_back((snapshot, position));
-            } else if index > self.snapshot.index() && self.counts(&snapshot) {
-                let covered = self.entries.partition_point(|entry| entry.index <= index);
-                let last = self.entries.drain(..covered).next_back();
-                // A snapshot from the leader replaces a log that contradicts it, also the entries after its index.
-                if last.is_some_and(|last| last.term != snapshot.term()) {
-                    self.entries.retain(|entry| entry.position > position);
-                }
-                self.is_snapshot_received =
-                    last.is_none_or(|last| (last.index, last.term) != (index, snapshot.term()));
-                self.snapshot = snapshot;
+                continue;
             }
+            if index <= self.snapshot.index() || !self.counts(&snapshot) {
+                continue;
+            }
+            let covered_count = self.entries.partition_point(|entry| entry.index <= index);
+            let last_covered = self.entries.drain(..covered_count).next_back();
+            // A snapshot from the leader replaces a log that contradicts it, also the entries after its index. Only those that
+            // were written after the snapshot's record remain.
+            if last_covered.is_some_and(|last| last.term != snapshot.term()) {
+                self.entries.retain(|entry| entry.position > position);
+            }
+            let is_in_log = last_covered
+                .is_some_and(|last| last.index == index && last.term == snapshot.term());
+            self.is_snapshot_received = !is_in_log;
+            self.snapshot = snapshot;
         }
     }
 }
@@ -356,8 +371,8 @@ fn decode_entry(data: Bytes) -> Result<Entry, String> {
     let entry: raftpb::Entry = decode(data)?;
     // etcd never proposes a joint configuration change, and cannot apply one.
     let kind = match entry.r#type.unwrap_or_default() {
-        0 => 0,
-        1 => 1,
+        kind if kind == EntryType::EntryNormal as i32 => 0,
+        kind if kind == EntryType::EntryConfChange as i32 => 1,
         other => return Err(format!("entry has the unsupported type {other}")),
     };
     Ok(Entry {

@@ -134,6 +134,7 @@ impl Membership {
     pub(crate) fn from_v2_store(json: &Bytes) -> Result<(Self, u64), String> {
         let root = parse::<Store>(json)?.root;
         let empty = Node::default();
+        // etcd keeps the membership in the directory `0`, and the keys of clients in `1`.
         let cluster = root.child("0").unwrap_or(&empty);
         let mut membership = Self::default();
         for (id, node) in cluster.by_id("members")? {
@@ -213,21 +214,27 @@ impl Membership {
         let is_over_limit =
             context.is_learner && others().any(|other| other.is_learner) && !stored.knows(id);
         let is_update = change.r#type() == ConfChangeType::ConfChangeUpdateNode;
-        match self.members.get_mut(&id) {
-            _ if is_url_taken || self.removed.contains(&id) => {}
-            Some(member) if is_update => member.peer_urls = peer_urls,
-            Some(member) => member.is_learner &= !context.is_promote,
-            None if is_update || context.is_promote || is_over_limit => {}
-            None => {
-                let member = ClusterMember {
-                    id,
-                    peer_urls,
-                    is_learner: context.is_learner,
-                    name: context.name,
-                    client_urls: context.client_urls.unwrap_or_default(),
-                };
-                self.members.insert(id, member);
+        if is_url_taken || self.removed.contains(&id) {
+            return;
+        }
+        if let Some(member) = self.members.get_mut(&id) {
+            if is_update {
+                member.peer_urls = peer_urls;
+            } else if context.is_promote {
+                member.is_learner = false;
             }
+            return;
+        }
+        let is_addition = !is_update && !context.is_promote;
+        if is_addition && !is_over_limit {
+            let member = ClusterMember {
+                id,
+                peer_urls,
+                is_learner: context.is_learner,
+                name: context.name,
+                client_urls: context.client_urls.unwrap_or_default(),
+            };
+            self.members.insert(id, member);
         }
     }
 
@@ -235,11 +242,13 @@ impl Membership {
     /// member that has never run, and the version of a restored cluster.
     pub(crate) fn complete_from(&mut self, stored: &Self) {
         for (id, member) in &mut self.members {
-            let known = stored.members.get(id);
-            if let Some(known) = known.filter(|known| known.client_urls.is_empty())
-                && member.name.is_empty()
-            {
-                member.name.clone_from(&known.name);
+            let Some(stored_member) = stored.members.get(id) else {
+                continue;
+            };
+            // A member publishes its client URLs when it first runs.
+            let has_never_run = stored_member.client_urls.is_empty();
+            if has_never_run && member.name.is_empty() {
+                member.name.clone_from(&stored_member.name);
             }
         }
         if self.version.is_empty() {

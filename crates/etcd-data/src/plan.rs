@@ -57,8 +57,10 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// Reads and checks a directory of etcd, and plans its take-over. Without a log, returns `None` if the database is empty,
-    /// or plans `new_cluster` for a backup or if that is forced; snapshot files or any other database give `Error::LogMissing`.
+    /// Reads and checks a directory of etcd, and plans its take-over.
+    ///
+    /// Without a log, it returns `None` if the database is empty. It plans `new_cluster` if the database is a backup or if that is
+    /// forced. Snapshot files, or any other database without a log, give `Error::LogMissing`.
     pub(crate) fn read(
         disk: &dyn Disk,
         dirs: &Directories,
@@ -103,12 +105,11 @@ impl Plan {
             last_v2_index,
         } = replay(disk, dirs, &database, longer_log.as_ref().unwrap_or(&log))?;
         if !is_in_log {
-            // Either the database is stale, or the log lacks a change of the members.
+            // The database is ahead of the log, so its members are used and the new log begins at its index.
             let stored = &database.summary.membership;
-            if membership
-                .take()
-                .is_some_and(|replayed| !replayed.has_same_peers(stored))
-            {
+            let replayed = membership.take();
+            // If they differ, either the database is stale, or the log lacks a change of the members.
+            if replayed.is_some_and(|replayed| !replayed.has_same_peers(stored)) {
                 return Err(start_etcd_first(
                     &database,
                     ", and its member list differs from the WAL's",
@@ -126,6 +127,7 @@ impl Plan {
             });
         }
         database.check()?;
+        // A database without a term is from etcd 3.4, and may already contain effects of the entries after its index.
         let digest = match database.summary.term {
             Some(_) => 0,
             None => unknown_digest_until(index, last_index),
@@ -211,8 +213,9 @@ impl Plan {
         let stored = &self.database.summary.membership;
         let mut membership = self.membership.as_ref().unwrap_or(stored).clone();
         if let Some(log) = &self.log {
-            let unapplied = log.split_after(self.applied.index).1.iter();
-            log.visit(disk, unapplied.filter(|e| e.is_conf_change), |entry| {
+            let (_, unapplied) = log.split_after(self.applied.index);
+            let conf_changes = unapplied.iter().filter(|entry| entry.is_conf_change);
+            log.visit(disk, conf_changes, |entry| {
                 if let Some(change) = Change::of(&entry) {
                     membership.apply(change, stored);
                 }
@@ -228,7 +231,8 @@ impl Plan {
         if let Some(now_ns) = options.now_ns {
             self.v2_keys.expire(now_ns);
         }
-        if let Some(prefix) = options.v2_prefix.as_ref().filter(|_| !options.drop_v2_keys)
+        if !options.drop_v2_keys
+            && let Some(prefix) = &options.v2_prefix
             && let Some(import) = v2_keys::import_entries(disk, self, prefix)?
         {
             self.state.last_index += import.len() as u64;
@@ -342,12 +346,17 @@ fn count_unsaved(dirs: &Directories, applied_index: u64, log: &Log) -> Result<u6
 fn applied_term(database: &Database, log: &Log) -> Result<(u64, bool), Error> {
     let index = database.summary.index;
     // Some releases do not update the stored term with every entry. One older than the snapshot's term is stale.
-    let stored = database.summary.term.filter(|t| *t >= log.snapshot.term);
-    let logged = log.term_at(index);
-    match (logged, stored) {
-        (Some(term), _) if index <= log.hard_state.commit => return Ok((term, true)),
-        (Some(term), _) if stored.is_none_or(|stored| stored == term) => return Ok((term, true)),
-        _ => {}
+    let stored_term = database
+        .summary
+        .term
+        .filter(|term| *term >= log.snapshot.term);
+    let logged_term = log.term_at(index);
+    if let Some(term) = logged_term {
+        let is_committed = index <= log.hard_state.commit;
+        let database_agrees = stored_term.is_none_or(|stored| stored == term);
+        if is_committed || database_agrees {
+            return Ok((term, true));
+        }
     }
     if let Some(torn) = &log.torn_write {
         let offset = torn.offset;
@@ -355,9 +364,11 @@ fn applied_term(database: &Database, log: &Log) -> Result<(u64, bool), Error> {
         let detail = format!(", as it ends with an incomplete write at byte {offset} of {path}");
         return Err(start_etcd_first(database, &detail));
     }
-    let before = logged.or(log.term_at(log.hard_state.commit.min(log.last_index())));
-    match stored {
-        Some(term) if Some(term) >= before => Ok((term, false)),
+    // The database's term must be at least that of the log's entry at this index, or else of its last committed entry.
+    let last_committed = log.hard_state.commit.min(log.last_index());
+    let term_min = logged_term.or(log.term_at(last_committed)).unwrap_or(0);
+    match stored_term {
+        Some(term) if term >= term_min => Ok((term, false)),
         _ => Err(start_etcd_first(database, "")),
     }
 }
@@ -399,15 +410,18 @@ fn hard_state(log: &Log, applied_index: u64) -> HardState {
 fn catchup_mark(log: &Log, applied_index: u64, last_v2_index: u64) -> SnapshotMark {
     let (applied, _) = log.split_after(applied_index);
     let mut bytes = 0;
-    let mut newest_first = applied.iter().rev().enumerate();
-    let last_dropped = newest_first.find(|(count, entry)| {
+    for (kept_count, entry) in applied.iter().rev().enumerate() {
         bytes += entry.data_bytes;
-        *count >= CATCHUP_ENTRIES_MAX || bytes > CATCHUP_BYTES_MAX || entry.index == last_v2_index
-    });
-    last_dropped.map_or(log.snapshot, |(_, entry)| SnapshotMark {
-        index: entry.index,
-        term: entry.term,
-    })
+        let exceeds_limits = kept_count >= CATCHUP_ENTRIES_MAX || bytes > CATCHUP_BYTES_MAX;
+        if exceeds_limits || entry.index == last_v2_index {
+            // This is the newest entry that is dropped.
+            return SnapshotMark {
+                index: entry.index,
+                term: entry.term,
+            };
+        }
+    }
+    log.snapshot
 }
 
 #[cfg(test)]

@@ -26,8 +26,11 @@ pub(crate) const SNAPSHOT: i64 = 5;
 /// Size of the frame with which a segment begins, in bytes.
 pub(crate) const SEGMENT_HEAD_BYTES: usize = 16;
 const LENGTH_BYTES: usize = 8;
-const LENGTH_MASK: u64 = (1 << 56) - 1;
+/// Position of the byte with the flags in the length field, in bits.
+const FLAGS_SHIFT: u32 = 56;
+const LENGTH_MASK: u64 = (1 << FLAGS_SHIFT) - 1;
 const PADDING_FLAG: u64 = 0x80;
+const PADDING_MASK: u64 = 0x07;
 /// Number of bytes that a disk writes completely or not at all.
 const SECTOR_BYTES: usize = 512;
 
@@ -46,42 +49,40 @@ pub(crate) enum Frame {
 
 /// Decodes the frame at an offset. `crc` is the checksum of the records before it.
 pub(crate) fn decode(segment: &[u8], offset: usize, crc: u32) -> Frame {
-    let rest = segment.get(offset..).unwrap_or_default();
-    let Some((length, rest)) = rest.split_first_chunk::<LENGTH_BYTES>() else {
-        return if rest.is_empty() {
-            Frame::End
-        } else {
-            Frame::Torn
-        };
-    };
-    let length = u64::from_le_bytes(*length);
-    if length == 0 {
+    let frame = segment.get(offset..).unwrap_or_default();
+    if frame.is_empty() {
         return Frame::End;
     }
-    let flags = length >> 56;
-    let padding = if flags & PADDING_FLAG == 0 {
-        0
-    } else {
-        flags & 7
-    };
-    let take = |count: u64| rest.get(..usize::try_from(count).ok()?);
-    let size = length & LENGTH_MASK;
-    let (Some(bytes), Some(padded)) = (take(size), take(size + padding)) else {
+    let Some((length_field, body)) = frame.split_first_chunk::<LENGTH_BYTES>() else {
         return Frame::Torn;
     };
-    let start = offset + LENGTH_BYTES;
+    let length_field = u64::from_le_bytes(*length_field);
+    if length_field == 0 {
+        return Frame::End;
+    }
+    let size = length_field & LENGTH_MASK;
+    let flags = length_field >> FLAGS_SHIFT;
+    let has_padding = flags & PADDING_FLAG != 0;
+    let padding = if has_padding { flags & PADDING_MASK } else { 0 };
+    let first_bytes = |count: u64| body.get(..usize::try_from(count).ok()?);
+    let (Some(bytes), Some(padded)) = (first_bytes(size), first_bytes(size + padding)) else {
+        return Frame::Torn;
+    };
+    let body_offset = offset + LENGTH_BYTES;
     let damage = match walpb::Record::decode(bytes) {
         Ok(record) => {
             let expected = crc32c_append(crc, record.data());
+            // The caller verifies a `CHECKSUM` record.
             if record.r#type() == CHECKSUM || record.crc() == expected {
-                return Frame::Record(record, start + padded.len());
+                return Frame::Record(record, body_offset + padded.len());
             }
             let found = record.crc();
             format!("record has checksum {found:08x}, expected {expected:08x}")
         }
         Err(error) => error.to_string(),
     };
-    if has_zero_sector(padded, start) {
+    // A sector of zeros is one that an interrupted write has not reached.
+    if has_zero_sector(padded, body_offset) {
         Frame::Torn
     } else {
         Frame::Damaged(damage)
@@ -123,7 +124,8 @@ pub(crate) fn encode(out: &mut Vec<u8>, crc: &mut u32, kind: i64, data: Option<B
         0 => 0,
         _ => PADDING_FLAG | padding as u64,
     };
-    out.extend((bytes.len() as u64 | flags << 56).to_le_bytes());
+    let length_field = bytes.len() as u64 | flags << FLAGS_SHIFT;
+    out.extend(length_field.to_le_bytes());
     out.extend(bytes);
     out.resize(out.len() + padding, 0);
 }

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_backend::{Backend, Scanner, Table, TableRow};
+use quorate_backend::{Backend, ReadTxn, Scanner, Table, TableRow};
 use quorate_core::BboltEncoder;
 use quorate_disk::{CopyOnWriteDisk, Disk, OpenMode};
 use quorate_snap::ImageHash;
@@ -87,10 +87,11 @@ pub(crate) fn find_damage(disk: &Arc<dyn Disk>, path: &Path) -> Findings {
         }
     };
     match Scanner::open(&**disk, path) {
-        Ok(scanner) => scanner
-            .findings()
-            .into_iter()
-            .for_each(|f| add(f.error, f.is_fatal)),
+        Ok(scanner) => {
+            for finding in scanner.findings() {
+                add(finding.error, finding.is_fatal);
+            }
+        }
         Err(error) => add(error, true),
     }
     findings
@@ -120,13 +121,15 @@ pub fn salvage(
     let rename = |from: &Path, to: &Path| disk.rename(from, to).map_err(io_error("rename", from));
     let file = disk.resolve(&path).map_err(io_error("look for", &path))?;
     let mut number = 1;
-    let kept = |number: u32| path.with_extension(format!("db.damaged.{number}"));
-    while exists(&**disk, &kept(number))? {
+    let kept_path = |number: u32| path.with_extension(format!("db.damaged.{number}"));
+    while exists(&**disk, &kept_path(number))? {
         number += 1;
     }
-    if exists(&**disk, &unfinished)? && number > 1 && !exists(&**disk, &path)? {
+    // After a crash between the two renames below, the last kept file is put back, and the salvage starts again.
+    let was_interrupted = exists(&**disk, &unfinished)? && number > 1 && !exists(&**disk, &path)?;
+    if was_interrupted {
         number -= 1;
-        rename(&kept(number), &file)?;
+        rename(&kept_path(number), &file)?;
     }
     remove_if_exists(&**disk, &unfinished)?;
     if find_format(&**disk, dirs)? != Some(Format::Quorate) {
@@ -139,14 +142,13 @@ pub fn salvage(
         return Ok(None);
     }
     // The database of a slow copy may be older than the snapshot mark, and a start applies no entry before that.
-    let recovered = recover(disk, dirs, &path, &unfinished, is_forced, |log| {
-        log.snapshot.index
-    });
+    let up_to_snapshot = |log: &SalvagedLog| log.snapshot.index;
+    let recovered = recover(disk, dirs, &path, &unfinished, is_forced, up_to_snapshot);
     let (_, mut salvaged) = recovered.inspect_err(|_| {
         // The next call removes the file if this fails.
         let _ = disk.remove_file(&unfinished);
     })?;
-    salvaged.kept = kept(number);
+    salvaged.kept = kept_path(number);
     rename(&file, &salvaged.kept)?;
     rename(&unfinished, &file)?;
     sync_dir(&**disk, &dirs.snap)?;
@@ -191,78 +193,107 @@ fn read_log(
     SalvagedLog::read(disk, &dirs.wal, owner).map_err(Error::Wal)
 }
 
-/// Writes the best copy of the database at `path` to `new`, and applies the log to it up to the index that `last` returns.
+/// Writes the best copy of the database at `path` to `new`, by the table in the header of this module. Then applies the log to it, up
+/// to the index that `last_index_of` returns.
 fn recover(
     disk: &Arc<dyn Disk>,
     dirs: &Directories,
     path: &Path,
     new: &Path,
     is_forced: bool,
-    last: impl FnOnce(&SalvagedLog) -> u64,
+    last_index_of: impl FnOnce(&SalvagedLog) -> u64,
 ) -> Result<(Backend, Salvaged), Error> {
-    use quorate_backend::Error::{Corrupt, ForeignFile, Io};
-    let unreadable = |source| Error::NotSalvageable(Box::new(source));
-    let is_damage = |error: &quorate_backend::Error| match error {
-        Io { source, .. } => quorate_disk::is_unreadable(source),
-        _ => matches!(error, Corrupt { .. } | ForeignFile { .. }),
-    };
+    // A database that is too damaged to open may still be rebuilt from the log, so that error is kept for later.
     let mut scanner = match Scanner::open(&**disk, path) {
-        Err(error) if !is_damage(&error) => return Err(unreadable(error)),
+        Err(error) if !is_damage(&error) => return Err(not_salvageable(error)),
         opened => opened,
     };
     let log = read_log(&**disk, dirs, scanner.as_ref().ok())?;
     let failed = |error| io_error("apply the WAL to", new)(io::Error::other(error));
     let position = scanner.as_ref().ok().map(Scanner::applied);
-    let ends_early = position.is_some_and(|position| position.index > log.last_index);
-    let rebuilt = match &mut scanner {
-        Ok(scanner) if scanner.is_complete() => None,
-        scanner => {
-            // Without the leases, users and members of the database, an earlier state is all that can be kept.
-            let is_unusable = ends_early && scanner.as_mut().is_ok_and(|s| s.other_rows().is_err());
-            let wanted = position.filter(|_| !is_unusable);
-            rebuild::rebuild(disk, &log, wanted, new).map_err(failed)?
-        }
-    };
+    let log_ends_early = position.is_some_and(|position| position.index > log.last_index);
+
+    let mut rebuilt = None;
+    let is_complete = scanner.as_mut().is_ok_and(|scanner| scanner.is_complete());
+    if !is_complete {
+        // Without the leases, users and members of the database, an earlier state is all that can be kept.
+        let accepts_earlier_state = log_ends_early
+            && scanner
+                .as_mut()
+                .is_ok_and(|scanner| scanner.other_rows().is_err());
+        let wanted = if accepts_earlier_state {
+            None
+        } else {
+            position
+        };
+        rebuilt = rebuild::rebuild(disk, &log, wanted, new).map_err(failed)?;
+    }
     let mut salvaged = match rebuilt {
         Some(salvaged) => salvaged,
         None => {
             remove_if_exists(&**disk, new)?;
-            let mut scanner = scanner.map_err(unreadable)?;
-            let rows = scanner.other_rows().map_err(unreadable)?;
-            match scanner.is_complete() {
-                true => copy_all(disk, &mut scanner, rows, new).map_err(database_error(new))?,
-                false if is_forced || is_alone(&rows) => {
-                    copy_without_history(disk, &mut scanner, &log, rows, new)?
-                }
-                false => return Err(Error::NotAlone),
-            }
+            let scanner = scanner.map_err(not_salvageable)?;
+            copy_readable(disk, scanner, &log, new, is_forced)?
         }
     };
+
     let backend = Backend::open(Arc::clone(disk), new, quorate_backend::Options::default());
     let backend = backend.map_err(database_error(new))?;
     let applied = backend.applied();
-    salvaged.lacks_wal = ends_early || !rebuild::completes(&log, applied);
+    salvaged.lacks_wal = log_ends_early || !rebuild::completes(&log, applied);
     // A later request on a lost key may change more or fewer keys than it did, and so shift all revisions after it.
     let has_loss = !salvaged.lost_keys.is_empty() || !salvaged.lost_revisions.is_empty();
-    salvaged.may_reuse_revisions = salvaged.lacks_wal
-        || has_loss && log.last_index > applied.index
-        || salvaged
-            .lost_revisions
-            .iter()
-            .any(|(_, last)| last.is_none());
-    let last = match continues(&log, applied) {
-        true => last(&log),
+    let may_shift_revisions = has_loss && log.last_index > applied.index;
+    let has_lost_newest = salvaged
+        .lost_revisions
+        .iter()
+        .any(|(_, last)| last.is_none());
+    salvaged.may_reuse_revisions = salvaged.lacks_wal || may_shift_revisions || has_lost_newest;
+
+    let last_index = match continues(&log, applied) {
+        true => last_index_of(&log),
         false => applied.index,
     };
-    rebuild::apply_up_to(&backend, &log, last, &mut salvaged).map_err(failed)?;
-    if ends_early && salvaged.is_rebuilt {
+    rebuild::apply_up_to(&backend, &log, last_index, &mut salvaged).map_err(failed)?;
+    if log_ends_early && salvaged.is_rebuilt {
         salvaged.lost_revisions.push((salvaged.revision + 1, None));
     }
     Ok((backend, salvaged))
 }
 
-fn is_alone(rows: &[TableRow]) -> bool {
-    rows.iter().filter(|row| row.0 == Table::Members).count() <= 1
+/// Returns true if an error comes from the content of the database, or from an unreadable block of its file.
+fn is_damage(error: &quorate_backend::Error) -> bool {
+    use quorate_backend::Error::{Corrupt, ForeignFile, Io};
+    match error {
+        Io { source, .. } => quorate_disk::is_unreadable(source),
+        _ => matches!(error, Corrupt { .. } | ForeignFile { .. }),
+    }
+}
+
+fn not_salvageable(source: quorate_backend::Error) -> Error {
+    Error::NotSalvageable(Box::new(source))
+}
+
+/// Copies the readable rows of a database to `new`. If rows are lost, that needs a single-member cluster, or `is_forced`.
+fn copy_readable(
+    disk: &Arc<dyn Disk>,
+    mut scanner: Scanner,
+    log: &SalvagedLog,
+    new: &Path,
+    is_forced: bool,
+) -> Result<Salvaged, Error> {
+    let rows = scanner.other_rows().map_err(not_salvageable)?;
+    if scanner.is_complete() {
+        return copy_all(disk, &mut scanner, rows, new).map_err(database_error(new));
+    }
+    let member_count = rows
+        .iter()
+        .filter(|(table, ..)| *table == Table::Members)
+        .count();
+    if member_count > 1 && !is_forced {
+        return Err(Error::NotAlone);
+    }
+    copy_without_history(disk, &mut scanner, log, rows, new)
 }
 
 /// Writes a new database with the current keys, as far as the file and the log prove them.
@@ -281,6 +312,7 @@ fn copy_without_history(
         let entries = replay::entries_up_to(log, applied);
         let mut replayed =
             replay::replay(disk, entries, scanner, &rows, &scratch).map_err(failed)?;
+        // If the log cannot replay the lost changes, an earlier state may still have the old rows.
         let mut earlier = None;
         if replayed.is_none() {
             remove_if_exists(&**disk, &scratch)?;
@@ -292,7 +324,7 @@ fn copy_without_history(
     let copied = copy();
     remove_if_exists(&**disk, &scratch)?;
     let mut salvaged = copied?;
-    // The copy has no history, so such a transaction fails when it is applied again.
+    // The copy has no history, so a transaction that reads an older revision fails when it is applied again.
     let mut unapplied = log.entries_after(applied).iter();
     if unapplied.any(|entry| replay::reads_before(entry, salvaged.revision)) {
         salvaged.lost_revisions.push((salvaged.revision + 1, None));
@@ -314,24 +346,30 @@ pub fn salvage_to_snapshot(
     let _locks = dirs.lock_existing(&**disk, OpenMode::ReadWrite)?;
     let kept = dirs.find_database(&**disk)?;
     // The stored commit index may lag behind acknowledged writes, so the entries after it count too.
-    let (backend, salvaged) = recover(disk, dirs, &kept, temporary, true, |_| u64::MAX)?;
+    let whole_log = |_: &SalvagedLog| u64::MAX;
+    let is_forced = true;
+    let (backend, salvaged) = recover(disk, dirs, &kept, temporary, is_forced, whole_log)?;
     let txn = backend.read().map_err(database_error(temporary))?;
-    let written = BboltEncoder::open(txn)
-        .map_err(io::Error::other)
-        .and_then(|mut image| {
-            let mut hash = ImageHash::default();
-            let mut bytes = vec![0; BATCH_BYTES];
-            while let len @ 1.. = image.read(&mut bytes)? {
-                let (piece, _) = bytes.split_at(len);
-                hash.update(piece);
-                output.write_all(piece)?;
-            }
-            output.write_all(&hash.finish())
-        });
-    written
+    write_snapshot(txn, output)
         .and_then(|()| disk.remove_file(temporary))
         .map_err(io_error("write a snapshot from", temporary))?;
     Ok(Salvaged { kept, ..salvaged })
+}
+
+/// Writes a database as etcd's snapshot file: the image, followed by its hash.
+fn write_snapshot(txn: ReadTxn, output: &mut dyn Write) -> io::Result<()> {
+    let mut image = BboltEncoder::open(txn).map_err(io::Error::other)?;
+    let mut hash = ImageHash::default();
+    let mut buffer = vec![0; BATCH_BYTES];
+    loop {
+        let len = image.read(&mut buffer)?;
+        if len == 0 {
+            return output.write_all(&hash.finish());
+        }
+        let (piece, _) = buffer.split_at(len);
+        hash.update(piece);
+        output.write_all(piece)?;
+    }
 }
 
 /// Returns a number that changes whenever a salvage has changed the state outside the log; 0 if none has.

@@ -59,6 +59,7 @@ pub fn to_etcd(disk: &Arc<dyn Disk>, dirs: &Directories) -> Result<MemberState, 
         dir: dirs.data.clone(),
         format: Format::Quorate,
     };
+    // The interrupted conversion was this one, so only the state remains to be read.
     if completed == Some(Format::Quorate) {
         let plan = Plan::read(&**disk, dirs, None)?;
         return plan.map(|plan| plan.state).ok_or_else(no_member);
@@ -105,21 +106,8 @@ impl StoppedMember {
         let opened = Wal::open(view.clone(), &dirs.wal, quorate_wal::Options::default());
         let (_, mut log) = opened.map_err(Error::Wal)?;
         let mark = log.snapshot.unwrap_or_default();
-        let too_old = |applied_index| {
-            let received = [received_file(mark.index), image_file(mark.index)];
-            let has = |name: &String| disk.exists(&dirs.snap.join(name)).unwrap_or(false);
-            if mark.index == 0 || received.iter().any(has) {
-                return Error::StartFirst {
-                    format: Format::Quorate,
-                    why: format!("{} is not up to date with the WAL", path.display()),
-                };
-            }
-            Error::MissingSnapshot {
-                path: dirs.snap.join(image_file(mark.index)),
-                applied_index,
-                snapshot_index: mark.index,
-            }
-        };
+        let too_old =
+            |applied_index| database_too_old(&**disk, dirs, path, applied_index, mark.index);
         if !exists(&**disk, path)? {
             return Err(too_old(0));
         }
@@ -212,6 +200,32 @@ impl StoppedMember {
     }
 }
 
+/// Returns the error for a database at `path` that is missing, or older than the snapshot after which the log begins.
+fn database_too_old(
+    disk: &dyn Disk,
+    dirs: &Directories,
+    path: &Path,
+    applied_index: u64,
+    snapshot_index: u64,
+) -> Error {
+    let received_names = [received_file(snapshot_index), image_file(snapshot_index)];
+    let is_present = |name: &String| disk.exists(&dirs.snap.join(name)).unwrap_or(false);
+    // A start creates the database from a complete log, or installs the received snapshot.
+    let can_start_recover = snapshot_index == 0 || received_names.iter().any(is_present);
+    if can_start_recover {
+        return Error::StartFirst {
+            format: Format::Quorate,
+            why: format!("{} is not up to date with the WAL", path.display()),
+        };
+    }
+    Error::MissingSnapshot {
+        path: dirs.snap.join(image_file(snapshot_index)),
+        applied_index,
+        snapshot_index,
+    }
+}
+
+/// Writes an image as etcd's database in `staging`, and syncs it.
 fn write_database(
     disk: &dyn Disk,
     staging: &Directories,

@@ -139,14 +139,18 @@ pub(crate) fn restore(json: &[u8]) -> Result<MemoryTree, Failure> {
         .collect();
     while let Some(node) = pending.pop() {
         // A permanent node has Go's zero time.
-        let expiration = Some(&node.expire_time).filter(|time| !time.starts_with("0001-"));
-        let expiration_ns =
-            expiration.map(|time| parse_rfc3339(time).ok_or("an expiration is not a time"));
+        let is_permanent = node.expire_time.starts_with("0001-");
+        let is_dir = node.children.is_some();
+        let path = KeyPath::parse(node.path.as_bytes())?;
+        let expiration_ns = match is_permanent {
+            true => None,
+            false => Some(parse_rfc3339(&node.expire_time).ok_or("an expiration is not a time")?),
+        };
         store.insert(Node {
-            path: KeyPath::parse(node.path.as_bytes())?,
-            value: node.children.is_none().then(|| node.value.into()),
-            is_dir: node.children.is_some(),
-            expiration_ns: expiration_ns.transpose()?,
+            path,
+            value: (!is_dir).then(|| node.value.into()),
+            is_dir,
+            expiration_ns,
             children: Vec::new(),
             modified_index: node.modified_index,
             created_index: node.created_index,
@@ -162,20 +166,22 @@ pub(crate) fn apply(store: &mut MemoryTree, entry: &Entry) -> Applied {
     if i32::from(entry.kind) == i32::from(EntryType::EntryConfChange) {
         return change_members(store, &quorate_proto::decode(data)?);
     }
-    // A v3 request has no method, or cannot be decoded as a v2 request.
-    match Request::decode(data.clone()) {
-        Ok(request) if !request.method.is_empty() => {
-            // An `InternalRaftRequest` has a whole v2 request in place of the method.
-            let nested = Request::decode(request.method.clone()).ok();
-            let nested = nested.filter(|nested| !nested.method.is_empty());
-            return apply_request(store, nested.unwrap_or(request));
-        }
-        _ => {}
+    if let Some(request) = decode_v2_request(data) {
+        // An `InternalRaftRequest` has a whole v2 request in place of the method.
+        let nested = decode_v2_request(&request.method);
+        return apply_request(store, nested.unwrap_or(request));
     }
+    // etcd also writes these to the v2 store, which advances its index.
     if let Some(Change::Version(_) | Change::Attributes(_)) = Change::of(entry) {
         store.index = store.index.saturating_add(1);
     }
     Ok(())
+}
+
+/// Returns `None` for a v3 request, which has no method or cannot be decoded as a v2 request.
+fn decode_v2_request(data: &Bytes) -> Option<Request> {
+    let request = Request::decode(data.clone()).ok()?;
+    (!request.method.is_empty()).then_some(request)
 }
 
 /// Applies a v2 request from the log. `SYNC` expires nodes; reads and writes that the store rejects have no effect.
@@ -202,8 +208,11 @@ fn apply_request(store: &mut MemoryTree, request: Request) -> Applied {
         ttl_s: (request.expiration_ns > 0).then_some(0),
         is_refresh: request.refresh,
     };
-    // This directory is the root for clients. A write that fails here has failed in etcd too.
-    if write.path.as_bytes() != b"/1" || write.operation == Operation::CreateInOrder {
+    // `/1` is the root directory for clients, which only a write of a new child may name.
+    let changes_root =
+        write.path.as_bytes() == b"/1" && write.operation != Operation::CreateInOrder;
+    if !changes_root {
+        // A write that fails here has failed in etcd too.
         let _ = store.write(request.expiration_ns, &write);
     }
     Ok(())
@@ -225,7 +234,8 @@ fn change_members(store: &mut MemoryTree, change: &ConfChange) -> Applied {
     let removed = KeyPath::parse(format!("/0/removed_members/{id:x}").as_bytes())?;
     let context = change.context.clone().unwrap_or_default();
     let new: MemberJson = serde_json::from_slice(&context).unwrap_or_default();
-    if store.get(0, &removed, false).is_ok() || is_url_in_use(store, &attributes, &new) {
+    let was_removed = store.get(0, &removed, false).is_ok();
+    if was_removed || is_url_in_use(store, &attributes, &new) {
         return Ok(());
     }
     let mut write = |path, operation| {
@@ -239,31 +249,38 @@ fn change_members(store: &mut MemoryTree, change: &ConfChange) -> Applied {
         };
         store.write(0, &write).is_ok()
     };
-    match change.r#type() {
-        ConfChangeType::ConfChangeRemoveNode => {
-            write(member, Operation::DeleteRecursively) && write(removed, Operation::Create)
+    let kind = change.r#type();
+    if kind == ConfChangeType::ConfChangeRemoveNode {
+        let was_member = write(member, Operation::DeleteRecursively);
+        if was_member {
+            write(removed, Operation::Create);
         }
-        kind if kind == ConfChangeType::ConfChangeUpdateNode || new.is_promotion => {
-            write(attributes, Operation::Update)
-        }
-        _ => write(attributes, Operation::Create),
-    };
+    } else if kind == ConfChangeType::ConfChangeUpdateNode || new.is_promotion {
+        write(attributes, Operation::Update);
+    } else {
+        write(attributes, Operation::Create);
+    }
     Ok(())
 }
 
-/// Returns true if another member has a peer URL of `new`. `own` is the path of the changed member's attributes.
-fn is_url_in_use(store: &MemoryTree, own: &KeyPath, new: &MemberJson) -> bool {
-    let members = store
+/// Returns true if another member has a peer URL of `new`. `own_attributes` is the path of the changed member's attributes.
+fn is_url_in_use(store: &MemoryTree, own_attributes: &KeyPath, new: &MemberJson) -> bool {
+    let cluster_nodes = store
         .nodes()
         .take_while(|node| node.path.as_bytes().starts_with(b"/0"));
-    let others = members
-        .filter(|node| node.path != *own && node.path.as_bytes().ends_with(b"/raftAttributes"));
-    let mut others =
-        others.filter_map(|node| serde_json::from_slice::<MemberJson>(node.value.as_ref()?).ok());
-    others.any(|other| {
-        other
-            .peer_urls
-            .iter()
-            .any(|url| new.peer_urls.contains(url))
-    })
+    for node in cluster_nodes {
+        let is_of_other_member =
+            node.path != *own_attributes && node.path.as_bytes().ends_with(b"/raftAttributes");
+        if is_of_other_member
+            && let Some(json) = &node.value
+            && let Ok(other) = serde_json::from_slice::<MemberJson>(json)
+            && other
+                .peer_urls
+                .iter()
+                .any(|url| new.peer_urls.contains(url))
+        {
+            return true;
+        }
+    }
+    false
 }

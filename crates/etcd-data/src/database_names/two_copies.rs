@@ -17,7 +17,7 @@ use crate::directories::Directories;
 use crate::error::{Error, database_error};
 use crate::salvage::continues;
 
-/// Returns the file to use, which is the first one if both are equally good.
+/// Returns the file to use, by the table in the header of this module. That is the first one if both are equally good.
 ///
 /// # Errors
 /// [`Error::TwoDatabases`] if they are not two states of one database.
@@ -27,29 +27,38 @@ pub(super) fn choose<'a>(
     paths: [&'a Path; 2],
 ) -> Result<&'a Path, Error> {
     let refusal = || Error::TwoDatabases(dirs.snap.clone());
-    let [first, second] = paths.map(|path| readable(path, Scanner::read_identity(disk, path)));
-    if first?.zip(second?).is_some_and(|(a, b)| a != b) {
+    let [first_identity, second_identity] =
+        paths.map(|path| readable(path, Scanner::read_identity(disk, path)));
+    if let (Some(first), Some(second)) = (first_identity?, second_identity?)
+        && first != second
+    {
         return Err(refusal());
     }
+    let [first_path, second_path] = paths;
     let [first, second] = paths.map(|path| readable(path, Scanner::open(disk, path)));
     let mut copies = match (first?, second?) {
-        (Some(first), Some(second)) => [(paths[0], first), (paths[1], second)],
-        (None, Some(_)) => return Ok(paths[1]),
-        (_, None) => return Ok(paths[0]),
+        (Some(first), Some(second)) => [(first_path, first), (second_path, second)],
+        (None, Some(_)) => return Ok(second_path),
+        (_, None) => return Ok(first_path),
     };
     copies.sort_by_key(|(_, copy)| std::cmp::Reverse(copy.applied().index));
     let [(newer_path, mut newer), (older_path, mut older)] = copies;
     if contradict(&mut newer, &mut older) {
         return Err(refusal());
     }
-    if newer.findings().is_empty() || !older.findings().is_empty() {
+    let is_only_older_intact = !newer.findings().is_empty() && older.findings().is_empty();
+    if !is_only_older_intact {
         return Ok(newer_path);
     }
     let log = SalvagedLog::read(disk, &dirs.wal, None).map_err(Error::Wal)?;
     let applied = older.applied();
-    let is_enough = applied == newer.applied()
-        || log.snapshot.index <= applied.index && continues(&log, applied);
-    Ok(if is_enough { older_path } else { newer_path })
+    let older_loses_nothing = applied == newer.applied()
+        || (log.snapshot.index <= applied.index && continues(&log, applied));
+    Ok(if older_loses_nothing {
+        older_path
+    } else {
+        newer_path
+    })
 }
 
 /// Returns `None` if a read has failed because of the content of a file.

@@ -34,41 +34,47 @@ pub(super) fn replay(
     log: &Log,
 ) -> Result<Replayed, Error> {
     let summary = &database.summary;
+    // Only etcd before 3.6 writes no storage version.
     let uses_v2_store = summary.storage_version.is_empty();
-    let snapshot = match uses_v2_store {
-        true => read_v2_store(disk, dirs, database, log)?,
-        false => None,
-    };
-    let (mut membership, mut v2_keys) = match snapshot {
-        Some((json, membership, keys)) => {
-            let membership = Some(membership).filter(|m| !m.members.is_empty());
-            (membership, V2Keys::of_snapshot(&json, keys))
+    let mut membership = None;
+    let mut v2_keys = V2Keys::new();
+    if uses_v2_store {
+        if let Some((json, snapshot_membership, key_count)) =
+            read_v2_store(disk, dirs, database, log)?
+        {
+            v2_keys = V2Keys::of_snapshot(&json, key_count);
+            if !snapshot_membership.members.is_empty() {
+                membership = Some(snapshot_membership);
+            }
+        } else if log.snapshot.index == 0 {
+            // The log is complete, so its first entries add the initial members.
+            membership = Some(Membership::default());
         }
-        None => {
-            let is_from_start = uses_v2_store && log.snapshot.index == 0;
-            (is_from_start.then(Membership::default), V2Keys::new())
-        }
-    };
-    let entries = match uses_v2_store {
-        true => &log.entries,
-        false => log.split_after(summary.index).1,
+    }
+    let (_, unapplied) = log.split_after(summary.index);
+    let entries = if uses_v2_store {
+        &log.entries
+    } else {
+        unapplied
     };
     let mut version_max = None;
     let mut last_v2_index = 0;
     log.visit(disk, entries, |entry| {
-        if entry.index <= summary.index && is_v2_request(&entry) {
+        let is_applied = entry.index <= summary.index;
+        if is_applied && is_v2_request(&entry) {
             last_v2_index = entry.index;
         }
         v2_keys.apply(&entry);
-        match (Change::of(&entry), &mut membership) {
-            (Some(Change::Version(version)), _) if entry.index > summary.index => {
-                check_version(&dirs.wal, &version)?;
-                version_max = version_max.max(Version::parse(&version));
-            }
-            (Some(change), Some(membership)) if entry.index <= summary.index => {
+        let Some(change) = Change::of(&entry) else {
+            return Ok(());
+        };
+        if is_applied {
+            if let Some(membership) = &mut membership {
                 membership.apply(change, &summary.membership);
             }
-            _ => {}
+        } else if let Change::Version(version) = change {
+            check_version(&dirs.wal, &version)?;
+            version_max = version_max.max(Version::parse(&version));
         }
         Ok(())
     })?;
@@ -119,11 +125,12 @@ pub(super) fn log_from_older_snapshot(
 ) -> Result<Option<Log>, Error> {
     let summary = &database.summary;
     let newest = log.snapshot;
-    if !summary.storage_version.is_empty()
-        || Version::parse(&summary.membership.version) >= Some(VERSION_WITHOUT_V2_MEMBERS)
-        || newest.index == 0
-        || exists(disk, &dirs.snap.join(snapshot_file::name(newest)))?
-    {
+    let has_members_in_database = !summary.storage_version.is_empty()
+        || Version::parse(&summary.membership.version) >= Some(VERSION_WITHOUT_V2_MEMBERS);
+    if has_members_in_database || newest.index == 0 {
+        return Ok(None);
+    }
+    if exists(disk, &dirs.snap.join(snapshot_file::name(newest)))? {
         return Ok(None);
     }
     match Log::read_from_snapshot_file(disk, dirs) {

@@ -46,10 +46,16 @@ impl V2Keys {
         }
     }
 
+    /// Applies a log entry. If the tree cannot take it, the tree is given up, and only the upper bound of the count remains.
     pub(super) fn apply(&mut self, entry: &Entry) {
-        self.count_max += u64::from(matches!(Change::of(entry), Some(Change::V2Key)));
-        self.tree
-            .take_if(|tree| v2_store::apply(tree, entry).is_err());
+        if let Some(Change::V2Key) = Change::of(entry) {
+            self.count_max += 1;
+        }
+        if let Some(tree) = &mut self.tree
+            && v2_store::apply(tree, entry).is_err()
+        {
+            self.tree = None;
+        }
     }
 
     pub(super) fn expire(&mut self, now_ns: i64) {
@@ -88,10 +94,9 @@ pub(super) fn import_entries(
         return Ok(None);
     };
     let members = plan.final_members(disk)?;
-    if !members
-        .iter()
-        .map(|member| member.id)
-        .eq([plan.state.identity.member_id])
+    let is_sole_member =
+        matches!(&members[..], [member] if member.id == plan.state.identity.member_id);
+    if !is_sole_member
         || log_prevents_import(disk, plan, prefix)?
         || database_prevents_import(disk, plan, &layout)?
     {
@@ -135,22 +140,32 @@ fn log_prevents_import(disk: &dyn Disk, plan: &Plan, prefix: &str) -> Result<boo
     let Some(log) = &plan.log else {
         return Ok(true);
     };
-    let start = format!("{prefix}/").into_bytes();
-    let mut prevents = false;
-    log.visit(disk, log.split_after(plan.applied.index).1, |entry| {
-        prevents |= if entry.kind == EntryType::EntryConfChange as u8 {
-            entry.index > plan.state.hard_state.commit
-        } else if is_v2_request(&entry) {
-            false
-        } else {
-            let alarm = WithAlarm::decode(entry.data.clone()).ok();
-            let action = alarm.and_then(|request| Some(request.alarm?.action()));
-            action == Some(AlarmAction::Activate)
-                || entry.data.windows(start.len()).any(|bytes| bytes == start)
-        };
+    let key_prefix = format!("{prefix}/").into_bytes();
+    let prevents_import = |entry: &Entry| {
+        if entry.kind == EntryType::EntryConfChange as u8 {
+            return entry.index > plan.state.hard_state.commit;
+        }
+        if is_v2_request(entry) {
+            return false;
+        }
+        let alarm = WithAlarm::decode(entry.data.clone())
+            .ok()
+            .and_then(|request| request.alarm);
+        let raises_alarm = alarm.is_some_and(|alarm| alarm.action() == AlarmAction::Activate);
+        // The request is not decoded for this. Any occurrence of the prefix in its bytes counts.
+        let mentions_prefix = entry
+            .data
+            .windows(key_prefix.len())
+            .any(|bytes| bytes == key_prefix);
+        raises_alarm || mentions_prefix
+    };
+    let (_, unapplied) = log.split_after(plan.applied.index);
+    let mut is_prevented = false;
+    log.visit(disk, unapplied, |entry| {
+        is_prevented |= prevents_import(&entry);
         Ok(())
     })?;
-    Ok(prevents)
+    Ok(is_prevented)
 }
 
 /// Returns true if the database has an alarm, which rejects puts, or keys in the ranges of `layout`.
@@ -164,21 +179,26 @@ fn database_prevents_import(disk: &dyn Disk, plan: &Plan, layout: &Layout) -> Re
         return Ok(true);
     }
     let ranges = layout.ranges();
-    let mut keys = BTreeSet::new();
+    // The rows are ordered by revision, so the last change of each key decides whether it exists.
+    let mut live_keys = BTreeSet::new();
     for row in image.rows(Table::Key.name().as_bytes()) {
         let (revision, value) = row.map_err(database_error(path))?;
         let key = KeyValue::decode(value).unwrap_or_default().key;
-        if ranges
+        let is_in_ranges = ranges
             .iter()
-            .any(|(start, end)| (start..end).contains(&&key))
-        {
-            match Revision::from_table_key(&revision) {
-                Some((_, true)) => keys.remove(&key),
-                _ => keys.insert(key),
-            };
+            .any(|(start, end)| *start <= key && key < *end);
+        if !is_in_ranges {
+            continue;
+        }
+        let is_tombstone =
+            Revision::from_table_key(&revision).is_some_and(|(_, is_tombstone)| is_tombstone);
+        if is_tombstone {
+            live_keys.remove(&key);
+        } else {
+            live_keys.insert(key);
         }
     }
-    Ok(!keys.is_empty())
+    Ok(!live_keys.is_empty())
 }
 
 #[cfg(test)]

@@ -32,7 +32,8 @@ pub(super) fn copy_all(
         } => rows.push((revision, tombstone)),
         Scanned::Gap { .. } => has_gap = true,
     });
-    if !append(&backend, rows, |revision| scanner.record(revision))?.is_empty() || has_gap {
+    let lost = append(&backend, rows, |revision| scanner.record(revision))?;
+    if has_gap || !lost.is_empty() {
         let source = std::io::Error::other("rows that were readable could not be read again");
         let path = path.to_owned();
         return Err(Error::Io { path, source });
@@ -58,25 +59,33 @@ pub(super) fn copy_current(
     let applied = scanner.applied();
     let mut salvaged = copy_keys(replayed.unwrap_or(scanner), earlier, &backend, i64::MAX)?;
     salvaged.revision = salvaged.revision.max(compact_revision(&other_rows));
-    let previous = other_rows
+    // The salvage mark must differ from that of any earlier salvage.
+    let previous_mark = other_rows
         .iter()
-        .find(|(table, key, _)| *table == Table::Meta && key == MARK_KEY);
-    let mark = previous
-        .map_or(0, |(_, _, value)| decode_mark(value))
-        .max(applied.index)
-        .saturating_add(1);
-    let copy = Bytes::copy_from_slice;
-    other_rows.push((Table::Meta, copy(MARK_KEY), copy(&mark.to_be_bytes())));
+        .find(|(table, key, _)| *table == Table::Meta && key == MARK_KEY)
+        .map_or(0, |(_, _, value)| decode_mark(value));
+    let mark = previous_mark.max(applied.index).saturating_add(1);
+    other_rows.push(meta_row(MARK_KEY, &mark.to_be_bytes()));
+    // The copy has no history, so it counts as compacted at its revision.
     let compacted = Revision::new(salvaged.revision, 0).table_key(false);
-    other_rows
-        .extend(COMPACTION_KEYS.map(|key| (Table::Meta, copy(key), copy(compacted.as_bytes()))));
+    for key in COMPACTION_KEYS {
+        other_rows.push(meta_row(key, compacted.as_bytes()));
+    }
     // With another digest, members that still have the lost keys notice the difference.
     let digest = applied.digest / 2;
     commit(&backend, Applied { digest, ..applied }, other_rows)?;
     Ok(salvaged)
 }
 
-/// Copies the keys as they were at revision `end` to an empty database.
+fn meta_row(key: &[u8], value: &[u8]) -> TableRow {
+    (
+        Table::Meta,
+        Bytes::copy_from_slice(key),
+        Bytes::copy_from_slice(value),
+    )
+}
+
+/// Copies the keys as they were at revision `end` to an empty database. A value that `scanner` cannot read is taken from `earlier`.
 pub(super) fn copy_keys(
     scanner: &mut Scanner,
     mut earlier: Option<EarlierState>,
@@ -136,14 +145,20 @@ fn append(
 fn commit(backend: &Backend, applied: Applied, other_rows: Vec<TableRow>) -> Result<(), Error> {
     let mut txn = backend.begin_apply(applied.index, applied.term);
     for (table, key, value) in other_rows {
-        if table != Table::Meta || ![CONSISTENT_INDEX_KEY, TERM_KEY].contains(&&key[..]) {
+        // The transaction writes the index and the term itself.
+        let is_position = table == Table::Meta && (key == CONSISTENT_INDEX_KEY || key == TERM_KEY);
+        if !is_position {
             txn.put(table, &key, value);
         }
     }
     txn.commit(applied.digest);
-    backend.freeze().map(|job| job.run()).transpose().map(drop)
+    if let Some(flush) = backend.freeze() {
+        flush.run()?;
+    }
+    Ok(())
 }
 
+/// Returns the highest revision of a scheduled or finished compaction in these rows, or 0 if there is none.
 pub(super) fn compact_revision(rows: &[TableRow]) -> i64 {
     let marks = rows
         .iter()
@@ -155,7 +170,9 @@ pub(super) fn compact_revision(rows: &[TableRow]) -> i64 {
         .unwrap_or(0)
 }
 
-/// Returns each key that is not deleted at revision `end`, by the revision of its last readable change. Records the newest and the lost revisions.
+/// Returns the keys that exist at revision `end`, by the revision of their last readable change. `earlier` fills gaps in the scan.
+///
+/// Records the newest revision and the lost revisions in `salvaged`.
 fn current_versions(
     scanner: &mut Scanner,
     earlier: Option<&EarlierState>,
@@ -172,28 +189,38 @@ fn current_versions(
     };
     let exact_revision = earlier.map_or(0, |earlier| earlier.exact_revision);
     scanner.visit_keys(|scanned| match scanned {
-        Scanned::Row { revision, .. }
-        | Scanned::Gap {
-            after: Some(revision),
-            ..
-        } if revision.main > end => {}
         Scanned::Row {
             revision,
             tombstone,
             key,
-        } => apply(revision, key, tombstone),
+        } => {
+            if revision.main <= end {
+                apply(revision, key, tombstone);
+            }
+        }
         Scanned::Gap { after, before } => {
-            let known = earlier
-                .iter()
-                .flat_map(|e| e.changes_between(after, before));
-            known
-                .for_each(|(revision, (key, tombstone))| apply(*revision, key.clone(), *tombstone));
-            // A transaction may have further changes in the gap, so the revision before it counts too.
-            let last = before.map(|next| next.main - i64::from(next.sub == 0));
-            let first = after.map_or(1, |previous| previous.main);
-            if last.is_none_or(|last| last > exact_revision) {
-                let first = first.max(exact_revision + 1);
-                salvaged.lost_revisions.push((first, last));
+            if after.is_some_and(|previous| previous.main > end) {
+                return;
+            }
+            if let Some(earlier) = earlier {
+                for (revision, (key, tombstone)) in earlier.changes_between(after, before) {
+                    apply(*revision, key.clone(), *tombstone);
+                }
+            }
+            // A transaction may have further changes in the gap. So the revision before it counts as lost, and so does the one
+            // after it, unless the gap ends at its first change.
+            let first_lost = after.map_or(1, |previous| previous.main);
+            let last_lost = before.map(|next| {
+                if next.sub == 0 {
+                    next.main - 1
+                } else {
+                    next.main
+                }
+            });
+            let is_restored_exactly = last_lost.is_some_and(|last| last <= exact_revision);
+            if !is_restored_exactly {
+                let first_lost = first_lost.max(exact_revision + 1);
+                salvaged.lost_revisions.push((first_lost, last_lost));
             }
         }
     });

@@ -25,7 +25,8 @@ pub(super) struct EarlierState {
 }
 
 impl EarlierState {
-    /// Rebuilds it at `path`. Returns `None`, and may leave a file, if the readable rows of `damaged` contradict it.
+    /// Rebuilds the state at `path`. Returns `None`, and may leave a file, if the log has no earlier state, if `damaged` was salvaged
+    /// before, or if its readable rows contradict the result.
     pub(super) fn rebuild(
         disk: &Arc<dyn Disk>,
         log: &SalvagedLog,
@@ -33,15 +34,15 @@ impl EarlierState {
         other_rows: &[TableRow],
         path: &Path,
     ) -> Result<Option<EarlierState>, AnyError> {
-        let end = log.entries_after(0).last().map_or(0, |entry| entry.index);
-        let last = end.min(log.hard_state.commit);
+        let last_in_log = log.entries_after(0).last().map_or(0, |entry| entry.index);
+        let last_committed = last_in_log.min(log.hard_state.commit);
         let was_salvaged = other_rows
             .iter()
-            .any(|row| row.0 == Table::Meta && row.1 == MARK_KEY);
-        if was_salvaged || last >= damaged.applied().index {
+            .any(|(table, key, _)| *table == Table::Meta && key == MARK_KEY);
+        if was_salvaged || last_committed >= damaged.applied().index {
             return Ok(None);
         }
-        let Some((_, rebuilt)) = rebuild::rebuild_up_to(disk, log, last, path)? else {
+        let Some((_, rebuilt)) = rebuild::rebuild_up_to(disk, log, last_committed, path)? else {
             return Ok(None);
         };
         let mut scanner = Scanner::open(&**disk, path)?;
@@ -58,11 +59,17 @@ impl EarlierState {
                 revisions.push(revision);
             }
         });
-        let is_same = |revision| Some(damaged.record(revision)? == scanner.record(revision)?);
-        let mut comparisons = revisions.into_iter().filter_map(is_same).peekable();
-        let is_confirmed = comparisons.peek().is_some();
-        if !comparisons.all(|is_same| is_same) {
-            return Ok(None);
+        // All rows that both databases can read must be equal. At least one such row confirms the rebuilt state.
+        let mut is_confirmed = false;
+        for revision in revisions {
+            if let Some(damaged_record) = damaged.record(revision)
+                && let Some(rebuilt_record) = scanner.record(revision)
+            {
+                if damaged_record != rebuilt_record {
+                    return Ok(None);
+                }
+                is_confirmed = true;
+            }
         }
         let is_exact = is_confirmed && compact_revision(other_rows) <= rebuilt.revision;
         let changes = keys.into_iter();

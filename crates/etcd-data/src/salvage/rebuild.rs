@@ -30,9 +30,11 @@ pub(super) fn rebuild(
     path: &Path,
 ) -> Result<Option<Salvaged>, AnyError> {
     let last = wanted.map_or(log.hard_state.commit, |wanted| wanted.index);
-    let rebuilt = rebuild_up_to(disk, log, last, path)?;
-    let same = rebuilt.filter(|(applied, _)| wanted.is_none_or(|wanted| *applied == wanted));
-    Ok(same.map(|(_, salvaged)| salvaged))
+    let Some((applied, salvaged)) = rebuild_up_to(disk, log, last, path)? else {
+        return Ok(None);
+    };
+    let has_wanted_position = wanted.is_none_or(|wanted| applied == wanted);
+    Ok(has_wanted_position.then_some(salvaged))
 }
 
 /// Applies the log up to the index `last` to a new database at `path`. Returns its position and description, or `None` if the log
@@ -98,11 +100,21 @@ pub(super) fn apply_up_to(
 
 /// Returns true if the entries of a log follow the position of a database. The entry at that position may be lost.
 pub(crate) fn continues(log: &SalvagedLog, applied: Applied) -> bool {
-    let mut entries = log.entries.iter();
-    match entries.find(|entry| entry.index >= applied.index) {
-        Some(entry) if entry.index == applied.index => entry.term == applied.term,
-        _ if log.snapshot.index == applied.index => log.snapshot.term == applied.term,
-        Some(next) => next.term >= applied.term,
+    let first_at_or_after = log
+        .entries
+        .iter()
+        .find(|entry| entry.index >= applied.index);
+    if let Some(entry) = first_at_or_after
+        && entry.index == applied.index
+    {
+        return entry.term == applied.term;
+    }
+    if log.snapshot.index == applied.index {
+        return log.snapshot.term == applied.term;
+    }
+    // Without the entry at that position, the terms cannot be compared exactly.
+    match first_at_or_after {
+        Some(later) => later.term >= applied.term,
         None => log.last_index >= applied.index,
     }
 }

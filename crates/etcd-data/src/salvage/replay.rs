@@ -15,6 +15,7 @@ use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{InternalRaftRequest, PutRequest, TxnRequest, request_op};
 use quorate_proto::leasepb::Lease;
 use quorate_proto::mvccpb::KeyValue;
+use quorate_proto::raftpb::EntryType;
 use quorate_wal::{Entry, SalvagedLog};
 
 use super::AnyError;
@@ -32,56 +33,79 @@ pub(super) fn replay(
     other_rows: &[TableRow],
     path: &Path,
 ) -> Result<Option<Scanner>, AnyError> {
-    let mut requests = Vec::new();
-    for entry in entries.iter().filter(|entry| entry.kind == 0) {
-        match InternalRaftRequest::decode(entry.data.clone()) {
-            Ok(all) if !changes_rules(&all) => {
-                requests.extend(request_of(all).map(|request| (request, entry)))
-            }
-            // Only the last permissions and alarms are known, so an earlier request may have been denied.
-            _ => requests.clear(),
-        }
-    }
-    let (requests, entries): (Vec<_>, Vec<_>) = requests.into_iter().unzip();
+    let (requests, entries) = replayable_requests(entries);
     // Below the compact revision, versions that the requests have read may be gone.
     let rows = rows_from(damaged, compact_revision(other_rows));
-    let Some((anchor, at)) = find_anchor(damaged, &rows, &requests)? else {
+    let Some((anchor_revision, anchor_position)) = find_anchor(damaged, &rows, &requests)? else {
         return Ok(None);
     };
+
+    // Build the state at the anchor, which must be complete.
     let backend = Backend::open(Arc::clone(disk), path, Default::default())?;
-    let base = copy_keys(damaged, None, &backend, anchor)?;
+    let base = copy_keys(damaged, None, &backend, anchor_revision)?;
     if !base.lost_keys.is_empty() || !base.lost_revisions.is_empty() {
         return Ok(None);
     }
-    let (_, requests) = requests.split_at(at + 1);
-    add_other_rows(&backend, other_rows, requests);
-    backend.freeze().map(|job| job.run()).transpose()?;
+    let (_, later_requests) = requests.split_at(anchor_position + 1);
+    add_other_rows(&backend, other_rows, later_requests);
+    if let Some(flush) = backend.freeze() {
+        flush.run()?;
+    }
+
+    // Apply the later requests. They get new indexes without gaps, after the index 1 of that state.
     let mut applier = Applier::open(backend, SETTINGS)?;
-    for (index, entry) in (2..).zip(entries.into_iter().skip(at + 1)) {
-        let entry = Entry {
-            index,
-            ..entry.clone()
+    let later_entries = entries.into_iter().skip(anchor_position + 1);
+    for (index, entry) in (2..).zip(later_entries) {
+        let committed = CommittedEntry {
+            entry: Entry {
+                index,
+                ..entry.clone()
+            },
+            digest: None,
         };
-        applier.apply(
-            0,
-            &[CommittedEntry {
-                entry,
-                digest: None,
-            }],
-        )?;
+        applier.apply(0, &[committed])?;
     }
     applier.flush()?;
-    let newest = applier.stores().backend.flushed_revision();
+    let newest_revision = applier.stores().backend.flushed_revision();
     drop(applier);
+
+    // The result must reproduce each readable row after the anchor, and end with the same row.
     let mut replayed = Scanner::open(&**disk, path)?;
-    for revision in rows.iter().flatten().filter(|row| row.main > anchor) {
+    for revision in rows
+        .iter()
+        .flatten()
+        .filter(|row| row.main > anchor_revision)
+    {
         if let Some(record) = damaged.record(*revision)
             && Some(record) != replayed.record(*revision)
         {
             return Ok(None);
         }
     }
-    Ok((rows.last() == Some(&newest)).then_some(replayed))
+    let has_same_end = rows.last() == Some(&newest_revision);
+    Ok(has_same_end.then_some(replayed))
+}
+
+/// Returns the requests that can change keys or leases, and the entry of each. They begin after the last entry that may have changed
+/// permissions or alarms.
+fn replayable_requests(entries: &[Entry]) -> (Vec<Request>, Vec<&Entry>) {
+    let mut requests = Vec::new();
+    for entry in entries.iter().filter(|entry| is_normal(entry)) {
+        match InternalRaftRequest::decode(entry.data.clone()) {
+            Ok(raft_request) if !changes_rules(&raft_request) => {
+                if let Some(request) = request_of(raft_request) {
+                    requests.push((request, entry));
+                }
+            }
+            // Only the last permissions and alarms are known, so an earlier request may have been denied.
+            _ => requests.clear(),
+        }
+    }
+    requests.into_iter().unzip()
+}
+
+fn is_normal(entry: &Entry) -> bool {
+    entry.kind == EntryType::EntryNormal as u8
 }
 
 /// Returns the last run of consecutive entries up to an index.
@@ -95,8 +119,13 @@ pub(super) fn entries_up_to(log: &SalvagedLog, last: u64) -> &[Entry] {
 
 /// Returns true if an entry has a transaction that may read at an older revision.
 pub(super) fn reads_before(entry: &Entry, revision: i64) -> bool {
-    let request = InternalRaftRequest::decode(entry.data.clone()).ok();
-    let mut txns = Vec::from_iter(request.filter(|_| entry.kind == 0).and_then(|all| all.txn));
+    if !is_normal(entry) {
+        return false;
+    }
+    let Ok(request) = InternalRaftRequest::decode(entry.data.clone()) else {
+        return false;
+    };
+    let mut txns = Vec::from_iter(request.txn);
     while let Some(txn) = txns.pop() {
         for op in txn.success.into_iter().chain(txn.failure) {
             match op.request {
@@ -114,30 +143,32 @@ pub(super) fn reads_before(entry: &Entry, revision: i64) -> bool {
 }
 
 /// Returns true if a request may change which requests are denied.
-fn changes_rules(all: &InternalRaftRequest) -> bool {
-    all.alarm
+fn changes_rules(request: &InternalRaftRequest) -> bool {
+    request
+        .alarm
         .is_some_and(|alarm| alarm.action() != AlarmAction::Get)
-        || all.auth_enable.is_some()
-        || all.auth_disable.is_some()
-        || all.auth_user_add.is_some()
-        || all.auth_user_delete.is_some()
-        || all.auth_user_change_password.is_some()
-        || all.auth_user_grant_role.is_some()
-        || all.auth_user_revoke_role.is_some()
-        || all.auth_role_add.is_some()
-        || all.auth_role_delete.is_some()
-        || all.auth_role_grant_permission.is_some()
-        || all.auth_role_revoke_permission.is_some()
+        || request.auth_enable.is_some()
+        || request.auth_disable.is_some()
+        || request.auth_user_add.is_some()
+        || request.auth_user_delete.is_some()
+        || request.auth_user_change_password.is_some()
+        || request.auth_user_grant_role.is_some()
+        || request.auth_user_revoke_role.is_some()
+        || request.auth_role_add.is_some()
+        || request.auth_role_delete.is_some()
+        || request.auth_role_grant_permission.is_some()
+        || request.auth_role_revoke_permission.is_some()
 }
 
 /// Returns the request if it can change keys or leases.
-fn request_of(all: InternalRaftRequest) -> Option<Request> {
-    all.put
+fn request_of(request: InternalRaftRequest) -> Option<Request> {
+    request
+        .put
         .map(Request::Put)
-        .or(all.delete_range.map(Request::DeleteRange))
-        .or(all.txn.map(Request::Txn))
-        .or(all.lease_grant.map(Request::LeaseGrant))
-        .or(all.lease_revoke.map(Request::LeaseRevoke))
+        .or(request.delete_range.map(Request::DeleteRange))
+        .or(request.txn.map(Request::Txn))
+        .or(request.lease_grant.map(Request::LeaseGrant))
+        .or(request.lease_revoke.map(Request::LeaseRevoke))
 }
 
 /// Returns the revision of each row from `first` on, and `None` for each gap.
@@ -151,41 +182,47 @@ fn rows_from(scanner: &mut Scanner, first: i64) -> Vec<Option<Revision>> {
     rows
 }
 
-/// Returns an intact revision before the first damage, and the position of the only request that can have made it.
+/// Returns an intact revision before the first damage, and the position in `requests` of the only request that can have made it.
 fn find_anchor(
     scanner: &mut Scanner,
     rows: &[Option<Revision>],
     requests: &[Request],
 ) -> Result<Option<(i64, usize)>, AnyError> {
-    let mut writers = BTreeMap::<(Bytes, Bytes), Vec<usize>>::new();
-    for (at, request) in requests.iter().enumerate() {
+    // For each pair of a key and a value, the positions of the requests that put it.
+    let mut positions_by_put = BTreeMap::<(Bytes, Bytes), Vec<usize>>::new();
+    for (position, request) in requests.iter().enumerate() {
         let puts = match request {
             Request::Put(put) => vec![put],
             Request::Txn(txn) => puts_of(txn),
             _ => Vec::new(),
         };
         for put in puts {
-            writers
-                .entry((put.key.clone(), put.value.clone()))
+            let key_and_value = (put.key.clone(), put.value.clone());
+            positions_by_put
+                .entry(key_and_value)
                 .or_default()
-                .push(at);
+                .push(position);
         }
     }
-    let readable = rows
-        .iter()
-        .map_while(|row| row.filter(|row| scanner.record(*row).is_some()));
-    let readable = Vec::from_iter(readable);
+    let mut before_damage = Vec::new();
+    for row in rows {
+        match *row {
+            Some(revision) if scanner.record(revision).is_some() => before_damage.push(revision),
+            _ => break,
+        }
+    }
     // The last revision may have further rows in the damage.
-    let last = readable.last().map_or(0, |row| row.main);
-    for row in readable
+    let last_revision = before_damage.last().map_or(0, |row| row.main);
+    let candidates = before_damage
         .iter()
         .rev()
-        .filter(|row| row.main < last)
-        .take(ANCHORS_MAX)
-    {
+        .filter(|row| row.main < last_revision);
+    for row in candidates.take(ANCHORS_MAX) {
         let kv = KeyValue::decode(scanner.record(*row).unwrap_or_default())?;
-        if let Some([at]) = writers.get(&(kv.key, kv.value)).map(Vec::as_slice) {
-            return Ok(Some((row.main, *at)));
+        if let Some(positions) = positions_by_put.get(&(kv.key, kv.value))
+            && let [only_position] = positions[..]
+        {
+            return Ok(Some((row.main, only_position)));
         }
     }
     Ok(None)
@@ -203,7 +240,10 @@ fn puts_of(txn: &TxnRequest) -> Vec<&PutRequest> {
 /// Adds users, roles, alarms and leases, including the leases that the requests revoke.
 fn add_other_rows(backend: &Backend, other_rows: &[TableRow], requests: &[Request]) {
     let mut txn = backend.begin_apply(1, 1);
-    for (table, key, value) in other_rows.iter().filter(|row| row.0 != Table::Meta) {
+    for (table, key, value) in other_rows
+        .iter()
+        .filter(|(table, ..)| *table != Table::Meta)
+    {
         txn.put(*table, key, value.clone());
     }
     for request in requests {

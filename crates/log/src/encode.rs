@@ -78,17 +78,12 @@ impl Fields {
     pub(crate) fn float(&mut self, key: &str, value: f64) {
         if value.is_finite() {
             self.plain(key, value);
+        } else if value.is_nan() {
+            self.text(key, "NaN");
+        } else if value > 0.0 {
+            self.text(key, "+Inf");
         } else {
-            self.text(
-                key,
-                if value.is_nan() {
-                    "NaN"
-                } else if value > 0.0 {
-                    "+Inf"
-                } else {
-                    "-Inf"
-                },
-            );
+            self.text(key, "-Inf");
         }
     }
 
@@ -174,30 +169,33 @@ fn write_text(out: &mut String, text: &str) {
     out.push('"');
 }
 
-/// Appends a text with JSON escapes for control characters, because a terminal would execute them. `escape` returns
-/// additional escapes.
-fn write_escaped(out: &mut String, text: &str, escape: impl Fn(char) -> Option<&'static str>) {
-    let mut plain_from = 0;
+/// Appends a text with JSON escapes for control characters, because a terminal would execute them. `extra_escape` returns
+/// the escapes of further characters.
+fn write_escaped(
+    out: &mut String,
+    text: &str,
+    extra_escape: impl Fn(char) -> Option<&'static str>,
+) {
+    // Characters that need no escape are copied in runs.
+    let mut run_start = 0;
     for (at, c) in text.char_indices() {
-        let escape = match c {
-            '\n' => "\\n",
-            '\r' => "\\r",
-            '\t' => "\\t",
-            c if c.is_control() => "",
-            c => match escape(c) {
-                Some(escape) => escape,
-                None => continue,
-            },
+        let short_escape = match c {
+            '\n' => Some("\\n"),
+            '\r' => Some("\\r"),
+            '\t' => Some("\\t"),
+            _ => extra_escape(c),
         };
-        out.push_str(&text[plain_from..at]);
-        plain_from = at + c.len_utf8();
-        if escape.is_empty() {
-            write!(out, "\\u{:04x}", u32::from(c)).expect("a string takes all");
-        } else {
-            out.push_str(escape);
+        if short_escape.is_none() && !c.is_control() {
+            continue;
+        }
+        out.push_str(&text[run_start..at]);
+        run_start = at + c.len_utf8();
+        match short_escape {
+            Some(escape) => out.push_str(escape),
+            None => write!(out, "\\u{:04x}", u32::from(c)).expect("a string takes all"),
         }
     }
-    out.push_str(&text[plain_from..]);
+    out.push_str(&text[run_start..]);
 }
 
 #[cfg(test)]

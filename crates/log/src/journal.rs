@@ -106,17 +106,19 @@ impl Write for Journal {
 ///
 /// Differs from etcd: it loses all lines of the console format, because it parses each line as JSON.
 fn level_and_caller(line: &str) -> Option<(Level, &str)> {
-    if let Some(rest) = line.strip_prefix("{\"level\":\"") {
-        let (level, rest) = rest.split_once('"')?;
-        let (caller, _) = rest.split_once("\"caller\":\"")?.1.split_once('"')?;
+    if let Some(from_level) = line.strip_prefix("{\"level\":\"") {
+        let (level, after_level) = from_level.split_once('"')?;
+        let (_, from_caller) = after_level.split_once("\"caller\":\"")?;
+        let (caller, _) = from_caller.split_once('"')?;
         return Some((Level::parse(level)?, caller));
     }
+    // The console format has the time, the level, perhaps the name of a logger, and then the caller as `file:line`.
     let mut columns = line.split('\t').skip(1);
     let level = Level::parse(columns.next()?)?;
-    // The name of a logger may come before the caller.
     let is_caller =
         |column: &&str| column.ends_with(|c: char| c.is_ascii_digit()) && column.contains(':');
-    Some((level, columns.take(2).find(is_caller).unwrap_or("")))
+    let caller = columns.take(2).find(is_caller).unwrap_or("");
+    Some((level, caller))
 }
 
 /// Returns the syslog priority of a level.

@@ -171,7 +171,7 @@ impl Logger {
         loop {
             match queue.try_send(message) {
                 Ok(()) => return wait.recv_timeout(FLUSH_WAIT).is_ok(),
-                Err(TrySendError::Full(back)) if Instant::now() < deadline => message = back,
+                Err(TrySendError::Full(unsent)) if Instant::now() < deadline => message = unsent,
                 Err(_) => return false,
             }
             thread::sleep(Duration::from_millis(1));
@@ -224,9 +224,11 @@ impl Logger {
         };
         let backlog = &self.shared.backlog;
         let len = line.len();
-        if backlog.bytes.fetch_add(len, Relaxed) + len > QUEUE_BYTES_MAX
-            || queue.try_send(Message::Line(line)).is_err()
-        {
+        // The bytes are counted before the line is sent, so that the writer never subtracts them first.
+        let backlog_bytes = backlog.bytes.fetch_add(len, Relaxed) + len;
+        let is_queued =
+            backlog_bytes <= QUEUE_BYTES_MAX && queue.try_send(Message::Line(line)).is_ok();
+        if !is_queued {
             backlog.bytes.fetch_sub(len, Relaxed);
             backlog.dropped.fetch_add(1, Relaxed);
         }
@@ -277,17 +279,15 @@ impl Writer {
         let mut batch = String::new();
         let mut flushes = Vec::new();
         while let Ok(first) = self.lines.recv() {
-            let mut next = Some(first);
-            while let Some(message) = next {
+            // Collect the messages that are already waiting, until the batch is full.
+            for message in std::iter::once(first).chain(self.lines.try_iter()) {
                 match message {
                     Message::Line(line) => batch.push_str(&line),
                     Message::Flush(done) => flushes.push(done),
                 }
-                next = if batch.len() < BATCH_BYTES {
-                    self.lines.try_recv().ok()
-                } else {
-                    None
-                };
+                if batch.len() >= BATCH_BYTES {
+                    break;
+                }
             }
             self.backlog.bytes.fetch_sub(batch.len(), Relaxed);
             self.report_dropped(&mut batch);

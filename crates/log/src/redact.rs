@@ -10,23 +10,22 @@ pub fn without_credentials(text: &str) -> Cow<'_, str> {
     if !(text.contains('@') && text.contains("//")) {
         return Cow::Borrowed(text);
     }
-    let mut shown = String::with_capacity(text.len());
-    let mut rest = text;
-    while let Some(at) = rest.find("//") {
-        let (before, after) = rest.split_at(at + 2);
-        shown.push_str(before);
-        let end = after.find([',', '"', '\\', ' ', '\n']);
-        let url = &after[..end.unwrap_or(after.len())];
-        rest = match url.rfind('@') {
-            Some(at) => {
-                shown.push_str(HIDDEN);
-                &after[at..]
-            }
-            None => after,
-        };
+    let mut redacted = String::with_capacity(text.len());
+    let mut remaining = text;
+    while let Some(slashes) = remaining.find("//") {
+        let (up_to_slashes, after_slashes) = remaining.split_at(slashes + 2);
+        redacted.push_str(up_to_slashes);
+        remaining = after_slashes;
+        // The credentials are everything up to the last `@` in the URL.
+        let url_end = remaining.find([',', '"', '\\', ' ', '\n']);
+        let url = &remaining[..url_end.unwrap_or(remaining.len())];
+        if let Some(credentials_end) = url.rfind('@') {
+            redacted.push_str(HIDDEN);
+            remaining = &remaining[credentials_end..];
+        }
     }
-    shown.push_str(rest);
-    Cow::Owned(shown)
+    redacted.push_str(remaining);
+    Cow::Owned(redacted)
 }
 
 #[cfg(test)]

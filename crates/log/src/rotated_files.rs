@@ -44,19 +44,20 @@ impl Backups {
 
     /// Removes the rotated files that exceed the limits of number or age.
     pub(crate) fn prune(&self) -> io::Result<()> {
-        let kept = match self.rotation.max_backups {
+        let count_max = match self.rotation.max_backups {
             0 => usize::MAX,
-            kept => kept,
+            count => count,
         };
-        let oldest = match self.rotation.max_age_days.saturating_mul(MICROS_PER_DAY) {
+        // The texts of times sort like the times, and the empty text sorts before all of them.
+        let oldest_kept_time = match self.rotation.max_age_days.saturating_mul(MICROS_PER_DAY) {
             0 => String::new(),
             age => self.time_text((self.now_micros)().saturating_sub(age)),
         };
-        for (at, (time, paths)) in self.list()?.iter().rev().enumerate() {
-            if at >= kept || *time < oldest {
-                paths
-                    .iter()
-                    .try_for_each(|path| RealDisk.remove_file(path))?;
+        for (newer_count, (time, paths)) in self.list()?.iter().rev().enumerate() {
+            if newer_count >= count_max || *time < oldest_kept_time {
+                for path in paths {
+                    RealDisk.remove_file(path)?;
+                }
             }
         }
         Ok(())
@@ -65,32 +66,43 @@ impl Backups {
     /// Starts a thread that prunes and compresses the rotated files: once now, and again after each message to the
     /// returned sender.
     ///
-    /// The log's own thread would drop lines in the seconds that a file takes.
+    /// Compressing a file takes seconds, during which the log's own thread would drop lines.
     pub(crate) fn start_compressor(self) -> io::Result<SyncSender<()>> {
         let (sender, rotations) = sync_channel(1);
-        thread::Builder::new().name("log-gzip".to_owned()).spawn(move || {
-            for () in [()].into_iter().chain(rotations) {
-                if let Err(error) = self.prune().and(self.compress_all()) {
-                    tracing::warn!(error = %error, "failed to compress or remove rotated log files");
+        thread::Builder::new()
+            .name("log-gzip".to_owned())
+            .spawn(move || {
+                self.prune_and_compress();
+                for () in rotations {
+                    self.prune_and_compress();
                 }
-            }
-        })?;
+            })?;
         Ok(sender)
+    }
+
+    /// Prunes the rotated files, and compresses the others even if that has failed. Logs the first error.
+    fn prune_and_compress(&self) {
+        let pruned = self.prune();
+        let compressed = self.compress_all();
+        if let Err(error) = pruned.and(compressed) {
+            tracing::warn!(error = %error, "failed to compress or remove rotated log files");
+        }
     }
 
     /// Compresses each rotated file that is not compressed yet. Tries all, and returns the first error.
     fn compress_all(&self) -> io::Result<()> {
         let (_, suffix) = self.prefix_and_suffix();
-        let files = self.list()?.into_iter();
-        let plain = files.flat_map(|(time, paths)| {
-            let end = format!("{time}{suffix}");
-            paths
-                .into_iter()
-                .filter(move |path| path.to_string_lossy().ends_with(&end))
-        });
-        // One file that fails must not keep the others from being compressed.
-        let results: Vec<io::Result<()>> = plain.map(|path| compress(&path)).collect();
-        results.into_iter().collect()
+        let mut result = Ok(());
+        for (time, paths) in self.list()? {
+            let uncompressed_end = format!("{time}{suffix}");
+            for path in paths {
+                if path.to_string_lossy().ends_with(&uncompressed_end) {
+                    let compressed = compress(&path);
+                    result = result.and(compressed);
+                }
+            }
+        }
+        result
     }
 
     /// Returns the rotated files by the time in their names. A time has two files if their compression was interrupted.
@@ -125,13 +137,19 @@ impl Backups {
 
     /// Returns the time in the name of a rotated file; `None` for any other file.
     fn time_of(&self, name: &str) -> Option<String> {
-        let (before, after) = self.prefix_and_suffix();
-        let (time, rest) = name.strip_prefix(&before)?.split_at_checked(TIME_BYTES)?;
+        let (prefix, suffix) = self.prefix_and_suffix();
+        let (time, after_time) = name.strip_prefix(&prefix)?.split_at_checked(TIME_BYTES)?;
         let is_time = time
             .bytes()
             .zip(*b"0000-00-00T00-00-00.000")
-            .all(|(byte, form)| byte == form || (form == b'0' && byte.is_ascii_digit()));
-        let has_suffix = matches!(rest.strip_prefix(&after), Some("" | COMPRESSED_SUFFIX));
+            .all(|(byte, pattern)| match pattern {
+                b'0' => byte.is_ascii_digit(),
+                separator => byte == separator,
+            });
+        let has_suffix = matches!(
+            after_time.strip_prefix(&suffix),
+            Some("" | COMPRESSED_SUFFIX)
+        );
         (is_time && has_suffix).then(|| time.to_owned())
     }
 

@@ -67,10 +67,13 @@ impl RotatingFile {
         }
     }
 
+    /// Opens the path again if it no longer leads to the open file.
     fn reopen_if_moved(&mut self) -> io::Result<()> {
         let open = self.file.metadata()?;
-        let named = self.backups.path.metadata();
-        if !named.is_ok_and(|named| (named.dev(), named.ino()) == (open.dev(), open.ino())) {
+        let at_path = self.backups.path.metadata();
+        let is_same_file =
+            at_path.is_ok_and(|at_path| at_path.dev() == open.dev() && at_path.ino() == open.ino());
+        if !is_same_file {
             self.file = open_for_append(&self.backups.path)?;
             self.len = self.file.metadata()?.len();
         }

@@ -74,6 +74,7 @@ async fn over_udp(server: SocketAddr, query: &Message<Vec<u8>>) -> io::Result<Me
     }
 }
 
+/// Sends a query over a new TCP connection, and reads its response. Each message is preceded by its length in two bytes.
 async fn over_tcp(server: SocketAddr, query: &Message<Vec<u8>>) -> io::Result<Message<Vec<u8>>> {
     let len = u16::try_from(query.as_slice().len()).map_err(io::Error::other)?;
     let mut stream = TcpStream::connect(server).await?;

@@ -41,13 +41,14 @@ impl Host {
         let Some((address, zone)) = text.split_once('%') else {
             return Some((text.parse::<IpAddr>().ok()?, DNS_PORT).into());
         };
-        let named = self.interfaces.lines().find_map(|line| {
+        let index_by_name = self.interfaces.lines().find_map(|line| {
             let mut fields = line.split_whitespace();
             let index = u32::from_str_radix(fields.nth(1)?, 16).ok()?;
-            (fields.last()? == zone).then_some(index)
+            let name = fields.last()?;
+            (name == zone).then_some(index)
         });
         // As in Go, an unknown zone is left out.
-        let index = named.or(zone.parse().ok()).unwrap_or(0);
+        let index = index_by_name.or(zone.parse().ok()).unwrap_or(0);
         Some(SocketAddrV6::new(address.parse().ok()?, DNS_PORT, 0, index).into())
     }
 
@@ -112,8 +113,13 @@ impl ResolvConf {
             .iter()
             .map(|domain| format!("{name}.{domain}."))
             .collect();
-        let is_first = name.matches('.').count() >= usize::from(self.ndots);
-        names.insert(if is_first { 0 } else { names.len() }, format!("{name}."));
+        let is_tried_first = name.matches('.').count() >= usize::from(self.ndots);
+        let absolute = format!("{name}.");
+        if is_tried_first {
+            names.insert(0, absolute);
+        } else {
+            names.push(absolute);
+        }
         names
     }
 

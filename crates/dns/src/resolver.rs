@@ -138,21 +138,27 @@ impl Resolver {
     /// that has any. Otherwise fails with the last error, or after 30 seconds.
     async fn lookup(&self, name: &str, kind: Rtype) -> io::Result<Vec<Record>> {
         let mut conf = self.conf();
-        let mut last = (None, no_such_host());
+        // The server that was asked last, and its error.
+        let mut last_failure = (None, no_such_host());
         let search = async {
-            let candidates = conf.candidates(name);
-            let candidates = candidates.iter().filter(|name| is_host_name(name));
-            for candidate in candidates.filter_map(|name| name.parse().ok()) {
-                match ask_servers(&mut conf, &candidate, kind).await {
-                    (_, Ok(records)) => return Some(records),
-                    (server, Err(error)) => last = (server, error),
+            for candidate in conf.candidates(name) {
+                if !is_host_name(&candidate) {
+                    continue;
+                }
+                let Ok(candidate) = candidate.parse() else {
+                    continue;
+                };
+                let (server, result) = ask_servers(&mut conf, &candidate, kind).await;
+                match result {
+                    Ok(records) => return Some(records),
+                    Err(error) => last_failure = (server, error),
                 }
             }
             None
         };
         let (server, error) = match timeout(LOOKUP_TIMEOUT, search).await {
             Ok(Some(records)) => return Ok(records),
-            Ok(None) => last,
+            Ok(None) => last_failure,
             Err(_) => (None, timed_out()),
         };
         let server = server
@@ -194,21 +200,22 @@ async fn ask_servers(
     name: &Name<Vec<u8>>,
     kind: Rtype,
 ) -> (Option<SocketAddr>, io::Result<Vec<Record>>) {
-    let mut last = (None, Err(no_such_host()));
+    let mut last_failure = (None, Err(no_such_host()));
     for _ in 0..usize::from(conf.attempts) * conf.servers.len() {
         let server = conf.servers[0];
         let response = timeout(conf.timeout, exchange(server, name, kind, conf.uses_tcp)).await;
         let response = response.unwrap_or_else(|_| Err(timed_out()));
-        last = (
-            Some(server),
-            response.and_then(|response| records(&response, kind)),
-        );
-        if !matches!(&last.1, Err(error) if error.kind() != ErrorKind::NotFound) {
-            break;
+        let result = response.and_then(|response| records(&response, kind));
+        let has_server_failed = result
+            .as_ref()
+            .is_err_and(|error| error.kind() != ErrorKind::NotFound);
+        if !has_server_failed {
+            return (Some(server), result);
         }
+        last_failure = (Some(server), result);
         conf.servers.rotate_left(1);
     }
-    last
+    last_failure
 }
 
 /// Returns the records of this kind in a response, or `NotFound` if there are none. A name that is no host name is left out,

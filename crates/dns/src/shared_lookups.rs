@@ -95,14 +95,18 @@ impl<T: Clone + Send + Sync + 'static> SharedLookups<T> {
     /// # Cancel safety
     /// Cancel safe: the lookup continues.
     pub async fn lookup(&self, name: &str) -> io::Result<Vec<T>> {
-        let (mut lookup, since) = self.start(name)?;
+        let (mut receiver, since) = self.start(name)?;
         let has_ended = |lookup: &Lookup<T>| lookup.running_since != Some(since);
-        let is_slow = timeout_at(since + FRESH_WAIT, lookup.wait_for(has_ended))
+        let is_slow = timeout_at(since + FRESH_WAIT, receiver.wait_for(has_ended))
             .await
             .is_err();
-        let lookup =
-            lookup.wait_for(|lookup| has_ended(lookup) || is_slow && lookup.has_recent_answer());
-        match &lookup.await.map_err(io::Error::other)?.last {
+        let has_result =
+            |lookup: &Lookup<T>| has_ended(lookup) || (is_slow && lookup.has_recent_answer());
+        let lookup = receiver
+            .wait_for(has_result)
+            .await
+            .map_err(io::Error::other)?;
+        match &lookup.last {
             Some((_, Ok(answer))) => Ok(answer.clone()),
             Some((_, Err(error))) => Err(io::Error::new(error.kind(), error.to_string())),
             None => unreachable!("a lookup ends with a result"),

@@ -21,17 +21,18 @@ pub(crate) fn sort(records: &mut [Srv], mut random: impl FnMut() -> u64) {
     records.sort_by_key(|record| (record.priority, record.weight));
     for group in records.chunk_by_mut(|a, b| a.priority == b.priority) {
         for next in 0..group.len() {
-            let rest = &mut group[next..];
-            let total: u64 = rest.iter().map(|record| u64::from(record.weight)).sum();
-            let Some(point) = random().checked_rem(total) else {
+            let unplaced = &mut group[next..];
+            let total_weight: u64 = unplaced.iter().map(|record| u64::from(record.weight)).sum();
+            // If all remaining weights are 0, these records keep their order.
+            let Some(point) = random().checked_rem(total_weight) else {
                 break;
             };
-            let mut sum = 0;
-            let chosen = rest.iter().position(|record| {
-                sum += u64::from(record.weight);
-                sum > point
+            let mut running_sum = 0;
+            let chosen = unplaced.iter().position(|record| {
+                running_sum += u64::from(record.weight);
+                running_sum > point
             });
-            rest.swap(0, chosen.unwrap_or(0));
+            unplaced.swap(0, chosen.unwrap_or(0));
         }
     }
 }

@@ -168,7 +168,8 @@ impl<'a> Discovery<'a> {
     /// format of `--initial-cluster`.
     async fn join(&mut self, member_id: u64, member: &str) -> Result<String, Error> {
         let key = self.key(&format!("members/{member_id:x}"));
-        if self.read().await?.0.is_full_without(&key) {
+        let (registry, _) = self.read().await?;
+        if registry.is_full_without(&key) {
             return Err(Error::FullCluster);
         }
         self.register(&key, member).await;
@@ -252,12 +253,11 @@ impl<'a> Discovery<'a> {
                 return Ok(None);
             }
         };
-        let size = response.kvs.first().ok_or(Error::SizeNotFound)?;
-        let size = String::from_utf8_lossy(&size.value)
-            .parse::<isize>()
-            .ok()
-            .filter(|size| *size > 0);
-        Ok(Some(size.ok_or(Error::BadSize)?.unsigned_abs()))
+        let kv = response.kvs.first().ok_or(Error::SizeNotFound)?;
+        match String::from_utf8_lossy(&kv.value).parse::<isize>() {
+            Ok(size) if size > 0 => Ok(Some(size.unsigned_abs())),
+            _ => Err(Error::BadSize),
+        }
     }
 
     /// Reads the members that have registered for a cluster of `size`, and the revision of the read. Returns `None` if
@@ -301,7 +301,11 @@ impl<'a> Discovery<'a> {
             "waiting for peers from discovery service"
         );
         // A server that is cut off from its cluster would never send an event. It ends a stream that needs a leader.
-        let opened = self.client.stream("Watch/Watch", requests, true).await;
+        let requires_leader = true;
+        let opened = self
+            .client
+            .stream("Watch/Watch", requests, requires_leader)
+            .await;
         let mut responses: tonic::Streaming<WatchResponse> =
             opened.map_err(|error| error.to_string())?;
         while !registry.is_complete() {
@@ -395,6 +399,7 @@ impl<'a> Discovery<'a> {
 
     /// Returns start and end of the range of all keys that begin with `.../members`.
     fn members_range(&self) -> (Vec<u8>, Vec<u8>) {
+        // The end is the prefix with its last byte incremented.
         (self.key("members").into(), self.key("membert").into())
     }
 }

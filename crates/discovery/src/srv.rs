@@ -53,16 +53,17 @@ pub struct SrvCluster {
 pub fn srv_cluster(options: &SrvOptions) -> Result<SrvCluster, Error> {
     let members = block_on(all_members(options))?;
     let mut pairs = Vec::new();
-    let mut others = (0u32..)
+    // The other members are named 0, 1, 2 and so on, without this member's own name.
+    let mut numbered_names = (0u32..)
         .map(|number| number.to_string())
         .filter(|name| *name != options.name);
     for member in &members {
         let name = if member.is_own {
-            Some(options.name.clone())
+            options.name.clone()
         } else {
-            others.next()
+            numbered_names.next().unwrap_or_default()
         };
-        let node = format!("{}={}", name.unwrap_or_default(), member.url);
+        let node = format!("{name}={}", member.url);
         tracing::info!(node, "got bootstrap from DNS for etcd-server");
         pairs.push(node);
     }
@@ -130,24 +131,17 @@ fn services(base: &str, name: &str) -> [(&'static str, String); 2] {
 /// Looks up the members in the SRV records with and without TLS, and marks this member's own records. Fails if no member is
 /// found, or if an own URL cannot be resolved.
 async fn all_members(options: &SrvOptions) -> Result<Vec<Member>, Error> {
-    let mut own = Vec::new();
-    for url in &options.advertise_peer_urls {
-        let host_port =
-            split_host_port(url.host()).and_then(|(host, port)| Some((host, port.parse().ok()?)));
-        let (host, port) = host_port.ok_or_else(|| {
-            Error::Dns(format!("address {}: missing port in address", url.host()))
-        })?;
-        own.push((resolve(options, host, port).await.map_err(Error::Dns)?, url));
-    }
+    let own_addresses = resolve_own_urls(options).await?;
     let mut all = Vec::new();
     let mut errors = Vec::new();
     for (scheme, service) in services("etcd-server", &options.service_name) {
-        let found = members(options, &own, scheme, &service).await;
-        let error = found
-            .as_ref()
-            .err()
-            .map(|error| format!("error querying DNS SRV records for _{service} {error}"));
-        let found = found.unwrap_or_default();
+        let (found, error) = match members(options, &own_addresses, scheme, &service).await {
+            Ok(found) => (found, None),
+            Err(error) => {
+                let text = format!("error querying DNS SRV records for _{service} {error}");
+                (Vec::new(), Some(text))
+            }
+        };
         let urls: Vec<&str> = found.iter().map(|member| member.url.as_str()).collect();
         tracing::info!(
             "service-scheme" = scheme,
@@ -172,11 +166,25 @@ async fn all_members(options: &SrvOptions) -> Result<Vec<Member>, Error> {
     Ok(all)
 }
 
-/// Returns the members in the SRV records of one service. `own` has this member's resolved addresses and URLs, to
+/// Returns each advertised peer URL of this member, with its resolved address.
+async fn resolve_own_urls(options: &SrvOptions) -> Result<Vec<(SocketAddr, &Url)>, Error> {
+    let mut resolved = Vec::new();
+    for url in &options.advertise_peer_urls {
+        let missing_port =
+            || Error::Dns(format!("address {}: missing port in address", url.host()));
+        let (host, port) = split_host_port(url.host()).ok_or_else(missing_port)?;
+        let port = port.parse().map_err(|_| missing_port())?;
+        let address = resolve(options, host, port).await.map_err(Error::Dns)?;
+        resolved.push((address, url));
+    }
+    Ok(resolved)
+}
+
+/// Returns the members in the SRV records of one service. `own_addresses` has this member's resolved addresses and URLs, to
 /// recognize its record. A record that cannot be used is an error only if there is no other.
 async fn members(
     options: &SrvOptions,
-    own: &[(SocketAddr, &Url)],
+    own_addresses: &[(SocketAddr, &Url)],
     scheme: &str,
     service: &str,
 ) -> Result<Vec<Member>, String> {
@@ -189,23 +197,30 @@ async fn members(
             record.target.trim_end_matches('.'),
             record.port
         );
-        let address = resolve(options, &record.target, record.port).await;
-        match address.map(|address| own.iter().rfind(|(known, _)| *known == address)) {
-            Ok(Some((_, own))) if own.scheme() != scheme => {
-                last_error = format!(
-                    "bootstrap at {url} from DNS for {service} has scheme mismatch with expected peer {own}"
-                );
-            }
-            Ok(own) => members.push(Member {
-                url,
-                is_own: own.is_some(),
-            }),
+        let address = match resolve(options, &record.target, record.port).await {
+            Ok(address) => address,
             Err(error) => {
                 // Members that see different records form different clusters, so the operator must know.
                 tracing::warn!(url, error, "skipped SRV record whose host has no address");
                 last_error = error;
+                continue;
             }
+        };
+        let own = own_addresses
+            .iter()
+            .rfind(|(own_address, _)| *own_address == address);
+        if let Some((_, own_url)) = own
+            && own_url.scheme() != scheme
+        {
+            last_error = format!(
+                "bootstrap at {url} from DNS for {service} has scheme mismatch with expected peer {own_url}"
+            );
+            continue;
         }
+        members.push(Member {
+            url,
+            is_own: own.is_some(),
+        });
     }
     if members.is_empty() {
         return Err(last_error);

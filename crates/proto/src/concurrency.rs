@@ -104,6 +104,7 @@ impl KeyQueue {
         let key = self.key(lease);
         let oldest = op(Request::RequestRange(self.oldest()));
         let get = op(Request::RequestRange(get(&key)));
+        // The create revision 0 makes the condition true only if the key does not exist.
         let entry = QueuedKey {
             key,
             create_revision: 0,
@@ -119,8 +120,9 @@ impl KeyQueue {
     /// Reads from the response to [`KeyQueue::add`] the lease's key, and whether it is the oldest one in the queue.
     pub fn added(&self, lease: i64, response: &TxnResponse) -> Added {
         let header = response.header.unwrap_or_default();
-        let found = first_kv(response, 0);
-        let create_revision = found.map_or(header.revision, |kv| kv.create_revision);
+        // The first operation has a key only if that existed before. Otherwise this transaction has created it.
+        let existing = first_kv(response, 0);
+        let create_revision = existing.map_or(header.revision, |kv| kv.create_revision);
         let oldest = first_kv(response, 1);
         Added {
             key: QueuedKey {
@@ -129,7 +131,7 @@ impl KeyQueue {
             },
             header,
             is_first: oldest.is_none_or(|oldest| oldest.create_revision == create_revision),
-            old_value: found.map(|kv| kv.value.clone()),
+            old_value: existing.map(|kv| kv.value.clone()),
         }
     }
 

@@ -48,6 +48,17 @@ const NESTED_MESSAGES_MAX: usize = 20;
 /// Most levels of nested transactions. etcd's decoder accepts no more. Its flag `--max-txn-ops`, by default 128, allows fewer.
 const NESTED_TXNS_MAX: usize = 4_999;
 
+/// Field numbers in `TxnRequest`.
+pub(crate) const TXN_COMPARE: u32 = 1;
+pub(crate) const TXN_SUCCESS: u32 = 2;
+pub(crate) const TXN_FAILURE: u32 = 3;
+
+/// Field numbers in `RequestOp`.
+const OP_RANGE: u32 = 1;
+const OP_PUT: u32 = 2;
+const OP_DELETE_RANGE: u32 = 3;
+pub(crate) const OP_TXN: u32 = 4;
+
 /// Stack size in bytes for a thread that handles transactions of any depth. A debug build needs several times more for each level.
 pub const TXN_STACK_BYTES: usize = if cfg!(debug_assertions) {
     32 << 20
@@ -74,8 +85,9 @@ pub fn decode<M: Decodable>(data: &Bytes) -> Result<M, DecodeError> {
 fn decode_lenient<M: Decodable>(data: &Bytes) -> Result<M, DecodeError> {
     let mut message = M::default();
     let target: &mut dyn Any = &mut message;
-    if let Some(place) = target.downcast_mut() {
-        *place = decode_txn(data)?;
+    // Only a transaction can be nested deeply, so it has its own decoder.
+    if let Some(txn) = target.downcast_mut::<TxnRequest>() {
+        *txn = decode_txn(data)?;
         return Ok(message);
     }
     merge(message, data.clone())
@@ -97,11 +109,11 @@ fn merge_txn(txn: &mut TxnRequest, data: Bytes, level: usize) -> Result<(), Deco
     }
     for field in Fields(data) {
         match field? {
-            (1, WireType::LengthDelimited, compare) => push_compare(txn, &compare)?,
-            (2, WireType::LengthDelimited, op) => {
+            (TXN_COMPARE, WireType::LengthDelimited, compare) => push_compare(txn, &compare)?,
+            (TXN_SUCCESS, WireType::LengthDelimited, op) => {
                 merge_operation(push_operation(&mut txn.success), op, level)?
             }
-            (3, WireType::LengthDelimited, op) => {
+            (TXN_FAILURE, WireType::LengthDelimited, op) => {
                 merge_operation(push_operation(&mut txn.failure), op, level)?
             }
             _ => {}
@@ -126,15 +138,19 @@ fn push_operation(branch: &mut Vec<RequestOp>) -> &mut RequestOp {
 fn merge_operation(op: &mut RequestOp, data: Bytes, level: usize) -> Result<(), DecodeError> {
     for field in Fields(data) {
         match field? {
-            (number @ 1..=3, WireType::LengthDelimited, part) => merge_request(op, number, part)?,
-            (4, WireType::LengthDelimited, part) => merge_txn(nested_txn(op), part, level + 1)?,
+            (number @ OP_RANGE..=OP_DELETE_RANGE, WireType::LengthDelimited, part) => {
+                merge_request(op, number, part)?
+            }
+            (OP_TXN, WireType::LengthDelimited, part) => {
+                merge_txn(nested_txn(op), part, level + 1)?
+            }
             _ => {}
         }
     }
     Ok(())
 }
 
-/// Returns the transaction of an operation. An empty one first replaces any other request.
+/// Returns the transaction of an operation. If the operation has no transaction, an empty one first replaces its request.
 #[inline(never)]
 fn nested_txn(op: &mut RequestOp) -> &mut TxnRequest {
     op.request
@@ -150,13 +166,16 @@ fn nested_txn(op: &mut RequestOp) -> &mut TxnRequest {
 #[inline(never)]
 fn merge_request(op: &mut RequestOp, number: u32, part: Bytes) -> Result<(), DecodeError> {
     op.request = Some(match (number, op.request.take()) {
-        (1, Some(Request::RequestRange(range))) => Request::RequestRange(merge(range, part)?),
-        (2, Some(Request::RequestPut(put))) => Request::RequestPut(merge(put, part)?),
-        (3, Some(Request::RequestDeleteRange(delete))) => {
+        (OP_RANGE, Some(Request::RequestRange(range))) => {
+            Request::RequestRange(merge(range, part)?)
+        }
+        (OP_PUT, Some(Request::RequestPut(put))) => Request::RequestPut(merge(put, part)?),
+        (OP_DELETE_RANGE, Some(Request::RequestDeleteRange(delete))) => {
             Request::RequestDeleteRange(merge(delete, part)?)
         }
-        (1, _) => Request::RequestRange(decode(&part)?),
-        (2, _) => Request::RequestPut(decode(&part)?),
+        // A request of another kind is replaced.
+        (OP_RANGE, _) => Request::RequestRange(decode(&part)?),
+        (OP_PUT, _) => Request::RequestPut(decode(&part)?),
         _ => Request::RequestDeleteRange(decode(&part)?),
     });
     Ok(())
@@ -229,6 +248,7 @@ impl Fields {
     /// Reads the field number and the wire type of the next field. Rejects numbers above `number_max`.
     fn key(&mut self, number_max: u32) -> Result<(u32, WireType), DecodeError> {
         let key = decode_varint(&mut self.0).map_err(|_| DecodeError::Malformed)?;
+        // The lowest three bits are the wire type, and the others are the field number.
         let wire = WireType::try_from(key & 7).map_err(|_| DecodeError::Malformed)?;
         match u32::try_from(key >> 3) {
             Ok(number) if (MIN_TAG..=number_max).contains(&number) => Ok((number, wire)),
@@ -238,24 +258,27 @@ impl Fields {
 
     /// Returns the next value, which must not be a group.
     fn value(&mut self, wire: WireType) -> Result<Bytes, DecodeError> {
-        let mut rest = self.0.clone();
-        let mut varint = || decode_varint(&mut rest).map_err(|_| DecodeError::Malformed);
-        let bytes = match wire {
+        let mut after_varint = self.0.clone();
+        let mut read_varint =
+            || decode_varint(&mut after_varint).map_err(|_| DecodeError::Malformed);
+        let len = match wire {
+            // The value is the encoded varint itself, so it is only measured.
             WireType::Varint => {
-                varint()?;
-                (self.0.len() - rest.len()) as u64
+                read_varint()?;
+                (self.0.len() - after_varint.len()) as u64
             }
             WireType::ThirtyTwoBit => 4,
             WireType::SixtyFourBit => 8,
+            // The length is not a part of the value, so it is consumed.
             WireType::LengthDelimited => {
-                let bytes = varint()?;
-                self.0 = rest;
-                bytes
+                let len = read_varint()?;
+                self.0 = after_varint;
+                len
             }
             WireType::StartGroup | WireType::EndGroup => return Err(DecodeError::Malformed),
         };
-        match usize::try_from(bytes) {
-            Ok(bytes) if bytes <= self.0.len() => Ok(self.0.split_to(bytes)),
+        match usize::try_from(len) {
+            Ok(len) if len <= self.0.len() => Ok(self.0.split_to(len)),
             _ => Err(DecodeError::Malformed),
         }
     }

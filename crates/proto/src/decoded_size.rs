@@ -2,11 +2,8 @@
 use bytes::Bytes;
 use prost::encoding::WireType;
 
-use crate::decode::Fields;
+use crate::decode::{Fields, OP_TXN, TXN_COMPARE, TXN_FAILURE, TXN_SUCCESS};
 use crate::etcdserverpb::{Compare, RequestOp};
-
-/// Field number of the nested transaction in a `RequestOp`.
-const NESTED_TXN: u32 = 4;
 
 /// Returns the memory of the lists of comparisons and operations in a `TxnRequest`, at all levels. Keys and values share the memory
 /// of the request. A malformed part counts as far as it can be decoded.
@@ -17,21 +14,32 @@ pub fn decoded_txn_bytes(request: &Bytes) -> usize {
     let mut nested = Vec::new();
     let mut next = Some(request.clone());
     while let Some(txn) = next {
-        let mut lens = [0; 3];
+        let mut compares = 0;
+        let mut successes = 0;
+        let mut failures = 0;
         for (number, message) in messages(txn) {
-            if let 1..=3 = number {
-                lens[number as usize - 1] += 1;
+            match number {
+                TXN_COMPARE => compares += 1,
+                TXN_SUCCESS => successes += 1,
+                TXN_FAILURE => failures += 1,
+                _ => {}
             }
-            if let 2..=3 = number {
-                let txns = messages(message).filter(|(number, _)| *number == NESTED_TXN);
-                nested.extend(txns.map(|(_, txn)| txn).filter(|txn| !txn.is_empty()));
+            if matches!(number, TXN_SUCCESS | TXN_FAILURE) {
+                nested.extend(nested_txns(message));
             }
         }
-        let [compares, successes, failures] = lens.map(capacity);
-        bytes += compares * size_of::<Compare>() + (successes + failures) * size_of::<RequestOp>();
+        bytes += capacity(compares) * size_of::<Compare>();
+        bytes += (capacity(successes) + capacity(failures)) * size_of::<RequestOp>();
         next = nested.pop();
     }
     bytes
+}
+
+/// Returns the transactions in an encoded `RequestOp`, except empty ones.
+fn nested_txns(operation: Bytes) -> impl Iterator<Item = Bytes> {
+    messages(operation)
+        .filter(|(number, txn)| *number == OP_TXN && !txn.is_empty())
+        .map(|(_, txn)| txn)
 }
 
 /// Returns the length-delimited fields of a message with their numbers, up to the first malformed field.

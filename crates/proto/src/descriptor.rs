@@ -162,6 +162,7 @@ impl MethodDescriptor {
 }
 
 impl Descriptors {
+    /// Indexes all message types, enums and methods of a descriptor set.
     fn build(set: FileSet) -> Self {
         let mut types = Types::default();
         for file in &set.file {
@@ -170,14 +171,17 @@ impl Descriptors {
                 types.add(&file.package, message);
             }
         }
-        let resolve = |name: &str| types.messages.get(name.trim_start_matches('.')).copied();
+        let index_of = |name: &str| types.messages.get(name.trim_start_matches('.')).copied();
         let mut methods = BTreeMap::new();
         for file in &set.file {
             for service in &file.service {
                 for method in &service.method {
                     let path = format!("/{}.{}/{}", file.package, service.name, method.name);
-                    let types = resolve(&method.input_type).zip(resolve(&method.output_type));
-                    methods.extend(types.map(|types| (path, types)));
+                    if let Some(input) = index_of(&method.input_type)
+                        && let Some(output) = index_of(&method.output_type)
+                    {
+                        methods.insert(path, (input, output));
+                    }
                 }
             }
         }

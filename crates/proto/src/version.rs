@@ -15,15 +15,16 @@ impl Version {
     /// Parses `X.Y.Z`, with an optional pre-release or build suffix.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
-        let core = text.split(['-', '+']).next()?;
-        let mut numbers = core.split('.').map(|part| {
-            let digits = !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit());
-            digits.then(|| part.parse::<u64>().ok()).flatten()
-        });
-        let major = numbers.next()??;
-        let minor = numbers.next()??;
-        let _patch = numbers.next()??;
-        numbers.next().is_none().then_some(Self { major, minor })
+        let without_suffix = text.split(['-', '+']).next()?;
+        let parse_number = |part: &str| {
+            let has_only_digits = part.bytes().all(|byte| byte.is_ascii_digit());
+            part.parse::<u64>().ok().filter(|_| has_only_digits)
+        };
+        let mut parts = without_suffix.split('.');
+        let major = parse_number(parts.next()?)?;
+        let minor = parse_number(parts.next()?)?;
+        let _patch = parse_number(parts.next()?)?;
+        parts.next().is_none().then_some(Self { major, minor })
     }
 
     /// Parses `X.Y.Z` or `X.Y`. Source: etcd v3.7.1 cluster_util.go convertToClusterVersion.

@@ -8,7 +8,7 @@ use quorate_net::ms;
 use super::{Initial, Plan, mounts};
 use crate::config::{self, Config, InitialClusterConfig, PeerUrlsByName, url_texts};
 use crate::data_dir::bootstrap::{self, Start};
-use crate::data_dir::{Facts, Moved, Peer};
+use crate::data_dir::{Facts, Moved, Peer, SNAP_DIR};
 use crate::error::StartError;
 use crate::start::initial_cluster::new_cluster;
 
@@ -127,7 +127,7 @@ impl Flags {
                 .follow_limit
                 .is_none_or(|limit| (earlier.count() as u64) < limit)
         };
-        let snap_dir = config.data_dir.join("member/snap");
+        let snap_dir = config.data_dir.join(SNAP_DIR);
         let dirs = [config.data_dir.clone(), snap_dir, config.wal_dir()];
         Self {
             advertised_urls: url_texts(&config.initial_advertise_peer_urls),

@@ -136,27 +136,22 @@ impl JwtKeys {
         self.check(&token, unix_ms)
             .map_err(|reason| invalid(PARSE_FAILED, reason))?;
         let claims = &token.claims;
-        let Some(username) = claims.text("username") else {
+        let Some(username) = claims.username.as_ref().and_then(Field::as_str) else {
             let message = "failed to obtain user claims from jwt token";
             return Err(invalid(message, String::new()));
         };
-        let Some(revision) = claims.get("revision").and_then(Field::as_f64) else {
+        let Some(revision) = claims.revision.as_ref().and_then(Field::as_f64) else {
             let message = "failed to obtain revision claims from jwt token";
             return Err(invalid(message, String::new()));
         };
-        let time_s = |name| {
-            claims
-                .get(name)?
-                .as_f64()
-                .filter(|time_s| *time_s != 0.0)
-                .map(whole)
-        };
+        let not_before_s = claims.nbf.as_ref().and_then(time_s).unwrap_or(0);
+        let expires_s = claims.exp.as_ref().and_then(time_s).unwrap_or(u64::MAX);
         Ok(Claims {
             identity: Identity {
                 username: username.to_owned(),
                 revision: whole(revision),
             },
-            valid_s: time_s("nbf").unwrap_or(0)..time_s("exp").unwrap_or(u64::MAX),
+            valid_s: not_before_s..expires_s,
         })
     }
 
@@ -171,21 +166,15 @@ impl JwtKeys {
             .verify(token.signed.as_bytes(), &token.signature)
             .map_err(|reason| format!("token signature is invalid: {reason}"))?;
         let now_s = unix_ms / 1_000;
-        let checks = [
-            check_time(
-                &token.claims,
-                "exp",
-                |time_s| now_s < time_s,
-                "token is expired",
-            ),
-            check_time(
-                &token.claims,
-                "nbf",
-                |time_s| now_s >= time_s,
-                "token is not valid yet",
-            ),
-        ];
-        let reasons: Vec<String> = checks.into_iter().flatten().collect();
+        let mut reasons = Vec::new();
+        if let Some(exp) = &token.claims.exp {
+            let is_allowed = |expires_s| now_s < expires_s;
+            reasons.extend(check_time(exp, "exp", is_allowed, "token is expired"));
+        }
+        if let Some(nbf) = &token.claims.nbf {
+            let is_allowed = |not_before_s| now_s >= not_before_s;
+            reasons.extend(check_time(nbf, "nbf", is_allowed, "token is not valid yet"));
+        }
         if reasons.is_empty() {
             return Ok(());
         }
@@ -213,18 +202,24 @@ fn invalid(message: &'static str, reason: String) -> Error {
 }
 
 /// Returns an error text if the claim `name` is not a number, or `reason` if `is_allowed` rejects its time in seconds.
-/// Returns `None` for a missing claim and for the time 0.
+/// Returns `None` for an allowed time, and for the time 0.
 fn check_time(
-    claims: &KnownFields,
+    claim: &Field,
     name: &str,
     is_allowed: impl Fn(u64) -> bool,
     reason: &str,
 ) -> Option<String> {
-    match claims.get(name)?.as_f64() {
-        None => Some(format!("invalid type for claim: {name} is invalid")),
-        Some(time_s) if time_s == 0.0 || is_allowed(whole(time_s)) => None,
-        Some(_) => Some(reason.to_owned()),
+    if claim.as_f64().is_none() {
+        return Some(format!("invalid type for claim: {name} is invalid"));
     }
+    let time_s = time_s(claim)?;
+    (!is_allowed(time_s)).then(|| reason.to_owned())
+}
+
+/// Returns the Unix time in a claim, in seconds. Returns `None` if the claim is not a number, or is 0, which sets no limit.
+fn time_s(claim: &Field) -> Option<u64> {
+    let seconds = claim.as_f64()?;
+    (seconds != 0.0).then(|| whole(seconds))
 }
 
 /// Returns the whole part of a number, and 0 for a negative one.
@@ -261,7 +256,7 @@ impl<'a> Token<'a> {
         let signed = &token[..header.len() + 1 + claims.len()];
         let header = decode_object(header, "header")?;
         let claims = decode_object(claims, "claim")?;
-        let method = match header.text("alg") {
+        let method = match header.alg.as_ref().and_then(Field::as_str) {
             None => return Err("token is unverifiable: signing method (alg) is unspecified".into()),
             Some(method) if !is_known_method(method) => {
                 return Err("token is unverifiable: signing method (alg) is unavailable".into());

@@ -1,14 +1,17 @@
 //! The fields of a token that matter. They are read before its signature is checked, so all others are skipped without a copy.
-use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
-const KNOWN_NAMES: [&str; 5] = ["alg", "exp", "nbf", "revision", "username"];
-
 /// The known fields of a header or of claims. The last one with a name counts.
 #[derive(Default)]
-pub(super) struct KnownFields(BTreeMap<&'static str, Field>);
+pub(super) struct KnownFields {
+    pub(super) alg: Option<Field>,
+    pub(super) exp: Option<Field>,
+    pub(super) nbf: Option<Field>,
+    pub(super) revision: Option<Field>,
+    pub(super) username: Option<Field>,
+}
 
 /// Value of a field.
 pub(super) enum Field {
@@ -17,22 +20,14 @@ pub(super) enum Field {
     Other,
 }
 
-impl KnownFields {
-    pub(super) fn get(&self, name: &str) -> Option<&Field> {
-        debug_assert!(KNOWN_NAMES.contains(&name), "field {name} is skipped");
-        self.0.get(name)
-    }
-
-    /// Returns a field if it is a string.
-    pub(super) fn text(&self, name: &str) -> Option<&str> {
-        match self.get(name)? {
-            Field::Text(text) => Some(text),
-            Field::Number(_) | Field::Other => None,
+impl Field {
+    pub(super) fn as_str(&self) -> Option<&str> {
+        match self {
+            Self::Text(text) => Some(text),
+            Self::Number(_) | Self::Other => None,
         }
     }
-}
 
-impl Field {
     pub(super) fn as_f64(&self) -> Option<f64> {
         match self {
             Self::Number(number) => Some(*number),
@@ -56,11 +51,18 @@ impl<'de> Visitor<'de> for KnownFields {
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut object: A) -> Result<Self, A::Error> {
         while let Some(name) = object.next_key::<String>()? {
-            if let Some(known) = KNOWN_NAMES.into_iter().find(|known| *known == name) {
-                self.0.insert(known, object.next_value()?);
-            } else {
-                object.next_value::<IgnoredAny>()?;
-            }
+            let slot = match name.as_str() {
+                "alg" => &mut self.alg,
+                "exp" => &mut self.exp,
+                "nbf" => &mut self.nbf,
+                "revision" => &mut self.revision,
+                "username" => &mut self.username,
+                _ => {
+                    object.next_value::<IgnoredAny>()?;
+                    continue;
+                }
+            };
+            *slot = Some(object.next_value()?);
         }
         Ok(self)
     }

@@ -100,29 +100,29 @@ pub enum Operation<'a> {
 impl<'a> Operation<'a> {
     /// Returns the operation of a replicated entry, or `None` if the entry has no known request.
     pub fn of_entry(entry: &'a pb::InternalRaftRequest) -> Option<Self> {
-        if let Some(r) = &entry.range {
-            return Some(Self::Range(r));
+        if let Some(request) = &entry.range {
+            return Some(Self::Range(request));
         }
-        if let Some(r) = &entry.put {
-            return Some(Self::Put(r));
+        if let Some(request) = &entry.put {
+            return Some(Self::Put(request));
         }
-        if let Some(r) = &entry.delete_range {
-            return Some(Self::DeleteRange(r));
+        if let Some(request) = &entry.delete_range {
+            return Some(Self::DeleteRange(request));
         }
-        if let Some(r) = &entry.txn {
-            return Some(Self::Txn(r));
+        if let Some(request) = &entry.txn {
+            return Some(Self::Txn(request));
         }
-        if let Some(r) = &entry.lease_revoke {
-            return Some(Self::LeaseRevoke(LeaseId(r.id)));
+        if let Some(request) = &entry.lease_revoke {
+            return Some(Self::LeaseRevoke(LeaseId(request.id)));
         }
-        if let Some(r) = &entry.alarm {
-            return Some(Self::Alarm(r));
+        if let Some(request) = &entry.alarm {
+            return Some(Self::Alarm(request));
         }
-        if let Some(r) = &entry.auth_user_get {
-            return Some(Self::UserGet(&r.name));
+        if let Some(request) = &entry.auth_user_get {
+            return Some(Self::UserGet(&request.name));
         }
-        if let Some(r) = &entry.auth_role_get {
-            return Some(Self::RoleGet(&r.role));
+        if let Some(request) = &entry.auth_role_get {
+            return Some(Self::RoleGet(&request.role));
         }
         Self::from_simple_entry(entry)
     }

@@ -44,15 +44,19 @@ pub(crate) fn authorize_accesses<K: IntoIterator<Item: AsRef<[u8]>>>(
     let mut write_leases = BTreeSet::new();
     for access in accesses {
         match *access {
-            Access::ReadLeaseKeys(id) if !read_leases.insert(id.0) => {}
-            Access::WriteLeaseKeys(id) if !write_leases.insert(id.0) => {}
-            Access::Read(span) => caller.check_key_range(AccessKind::Read, span)?,
-            Access::Write(span) => caller.check_key_range(AccessKind::Write, span)?,
+            Access::Read(range) => caller.check_key_range(AccessKind::Read, range)?,
+            Access::Write(range) => caller.check_key_range(AccessKind::Write, range)?,
             Access::ReadLeaseKeys(id) => {
-                caller.check_lease_keys(AccessKind::Read, || keys_of_lease(id))?
+                let is_new = read_leases.insert(id.0);
+                if is_new {
+                    caller.check_lease_keys(AccessKind::Read, || keys_of_lease(id))?;
+                }
             }
             Access::WriteLeaseKeys(id) => {
-                caller.check_lease_keys(AccessKind::Write, || keys_of_lease(id))?
+                let is_new = write_leases.insert(id.0);
+                if is_new {
+                    caller.check_lease_keys(AccessKind::Write, || keys_of_lease(id))?;
+                }
             }
             Access::Admin => caller.check_admin()?,
             Access::AdminOrUser(name) if identity.username == name => {}

@@ -35,26 +35,34 @@ pub(crate) fn insert_permission(permissions: &mut Vec<Permission>, new: Permissi
 }
 
 /// Sorts `all[start..end]` by key, with equal elements in the same order as in Go.
+///
+/// Each round partitions the range around a pivot, sorts the shorter side recursively, and continues with the longer one.
 fn sort(all: &mut [Permission], mut start: usize, mut end: usize) {
+    // These describe the last partition: neither side was tiny, and no element had to move.
     let mut was_balanced = true;
     let mut was_partitioned = true;
     while end - start > INSERTION_MAX {
         let part = &mut all[start..end];
         if !was_balanced {
             break_patterns(part);
-        } else if was_partitioned && part.is_sorted_by_key(|p| &p.key) {
+        } else if was_partitioned && part.is_sorted_by_key(|permission| &permission.key) {
             return;
         }
+        // The pivot stays in the first place during a partition.
         part.swap(0, choose_pivot(part));
         if start > 0 && all[start - 1].key >= all[start].key {
             // No element is less than the pivot, and the elements equal to it are in place.
-            start += partition_by(&mut all[start..end], |p, pivot| p.key <= pivot.key).0;
+            let (equal_count, _) = partition_by(&mut all[start..end], |element, pivot| {
+                element.key <= pivot.key
+            });
+            start += equal_count;
             continue;
         }
         let part = &mut all[start..end];
-        let (right, has_moved) = partition_by(part, |p, pivot| p.key < pivot.key);
-        part.swap(0, right - 1);
-        let middle = start + right - 1;
+        let (right_start, has_moved) = partition_by(part, |element, pivot| element.key < pivot.key);
+        // The pivot moves between the two sides, to `middle`.
+        part.swap(0, right_start - 1);
+        let middle = start + right_start - 1;
         let left_len = middle - start;
         let right_len = end - middle;
         was_partitioned = !has_moved;
@@ -77,7 +85,8 @@ fn partition_by(
     part: &mut [Permission],
     is_left: impl Fn(&Permission, &Permission) -> bool,
 ) -> (usize, bool) {
-    let (mut left, mut right) = (1, part.len());
+    let mut left = 1;
+    let mut right = part.len();
     let mut has_moved = false;
     loop {
         while left < right && is_left(&part[left], &part[0]) {
@@ -111,6 +120,7 @@ fn break_patterns(part: &mut [Permission]) {
     let middle = len / 4 * 2;
     let mask = len.next_power_of_two() - 1;
     for at in middle - 1..=middle + 1 {
+        // This is the xorshift generator of Go's `sort` package.
         random ^= random << 13;
         random ^= random >> 7;
         random ^= random << 17;

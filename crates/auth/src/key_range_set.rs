@@ -25,30 +25,32 @@ struct MergedRange {
 impl KeyRangeSet {
     /// Merges the ranges of the permissions.
     pub(crate) fn new<'a>(permissions: impl Iterator<Item = &'a Permission>) -> Self {
-        let all = permissions.map(|p| KeyRange::new(&p.key, &p.range_end));
-        let mut all: Vec<KeyRange<'_>> = all.collect();
+        let mut ranges: Vec<KeyRange<'_>> = permissions
+            .map(|permission| KeyRange::new(&permission.key, &permission.range_end))
+            .collect();
         #[cfg(test)]
-        JOINED.set(JOINED.get() + all.len());
-        let has_invalid = !all.iter().all(|span| span.is_grantable());
-        all.retain(|span| span.is_grantable());
-        all.sort_unstable_by_key(|span| span.key);
-        let mut ranges: Vec<MergedRange> = Vec::new();
-        for span in all {
-            let end = span.end();
-            match ranges
-                .last_mut()
-                .filter(|last| range_bound(span.key) <= range_bound(&last.end))
-            {
-                Some(last) if range_bound(&end) <= range_bound(&last.end) => {}
-                Some(last) => last.end = end.into(),
-                None => ranges.push(MergedRange {
-                    start: span.key.into(),
+        JOINED.set(JOINED.get() + ranges.len());
+        let has_invalid = !ranges.iter().all(|range| range.is_grantable());
+        ranges.retain(|range| range.is_grantable());
+        ranges.sort_unstable_by_key(|range| range.key);
+        let mut merged: Vec<MergedRange> = Vec::new();
+        for range in ranges {
+            let end = range.end();
+            match merged.last_mut() {
+                // The range overlaps or touches the last one, and may extend it.
+                Some(last) if range_bound(range.key) <= range_bound(&last.end) => {
+                    if range_bound(&end) > range_bound(&last.end) {
+                        last.end = end.into();
+                    }
+                }
+                _ => merged.push(MergedRange {
+                    start: range.key.into(),
                     end: end.into(),
                 }),
             }
         }
         Self {
-            ranges,
+            ranges: merged,
             has_invalid,
         }
     }
@@ -57,8 +59,9 @@ impl KeyRangeSet {
     fn covered_until(&self, from: RangeBound<'_>) -> Option<RangeBound<'_>> {
         let next = self
             .ranges
-            .partition_point(|span| range_bound(&span.start) <= from);
-        let end = range_bound(&self.ranges.get(next.checked_sub(1)?)?.end);
+            .partition_point(|range| range_bound(&range.start) <= from);
+        let last_started = self.ranges[..next].last()?;
+        let end = range_bound(&last_started.end);
         (end > from).then_some(end)
     }
 }
@@ -69,8 +72,9 @@ thread_local! {
     pub(crate) static JOINED: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
 }
 
-/// Returns whether the union of several sets covers a range, or `None` for an interval if it is empty or a set has an invalid
-/// range. etcd's result then depends on the shape of its tree, see [`RangeTree`](crate::range_tree::RangeTree).
+/// Returns whether the union of several sets covers a range. A single key always gets a result. Any other range gets `None` if
+/// it is empty or a set has an invalid range, since etcd's result then depends on the shape of its tree: see
+/// [`RangeTree`](crate::range_tree::RangeTree).
 pub(crate) fn union_covers(sets: &[&KeyRangeSet], range: KeyRange<'_>) -> Option<bool> {
     let covered_until = |from| sets.iter().filter_map(|set| set.covered_until(from)).max();
     let mut reached = range_bound(range.key);

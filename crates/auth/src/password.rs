@@ -75,6 +75,7 @@ pub fn verify(password: &str, hash: &[u8]) -> bool {
         return false;
     };
     let computed = BCRYPT_BASE64.encode(raw_hash(password.as_bytes(), cost, salt));
+    // All bytes are compared, so that the time does not reveal the first difference.
     let differences = stored
         .iter()
         .zip(computed.as_bytes())
@@ -93,7 +94,7 @@ pub fn prepare_user_add(
     cost: u32,
     salt: [u8; SALT_BYTES],
 ) -> Result<(), Error> {
-    if !request.options.is_some_and(|o| o.no_password) {
+    if !request.options.is_some_and(|options| options.no_password) {
         request.hashed_password = BASE64.encode(hash(&request.password, cost, salt)?);
     }
     request.password.clear();

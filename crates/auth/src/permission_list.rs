@@ -48,27 +48,33 @@ impl PermissionList {
 
     /// Returns the positions of the permissions with this key. They are empty, at the place for this key, if there are none.
     pub(crate) fn positions_of(&self, key: &[u8]) -> Range<usize> {
-        let key_at = |&start: &usize| self.decode_at(start).key;
-        let start = self.starts.partition_point(|start| key_at(start) < key);
-        start..self.starts.partition_point(|start| key_at(start) <= key)
+        let key_at = |&offset: &usize| self.decode_at(offset).key;
+        let first = self.starts.partition_point(|offset| key_at(offset) < key);
+        let end = self.starts.partition_point(|offset| key_at(offset) <= key);
+        first..end
     }
 
     /// Returns a copy in which `new` replaces the permissions at these positions.
     pub(crate) fn replace(&self, positions: Range<usize>, new: &[Permission]) -> Self {
-        let offset = |at: usize| self.starts.get(at).copied().unwrap_or(self.encoded.len());
-        let from = offset(positions.start);
-        let to = offset(positions.end);
+        let offset_of = |position: usize| {
+            self.starts
+                .get(position)
+                .copied()
+                .unwrap_or(self.encoded.len())
+        };
+        let replaced_start = offset_of(positions.start);
+        let replaced_end = offset_of(positions.end);
         let new = Self::new(new);
-        let rest = from + new.encoded.len();
+        let new_end = replaced_start + new.encoded.len();
         let mut starts = Vec::with_capacity(self.len() - positions.len() + new.len());
         starts.extend_from_slice(&self.starts[..positions.start]);
-        starts.extend(new.starts.iter().map(|start| from + start));
-        starts.extend(
-            self.starts[positions.end..]
-                .iter()
-                .map(|start| start - to + rest),
-        );
-        let parts = [&self.encoded[..from], &new.encoded, &self.encoded[to..]];
+        starts.extend(new.starts.iter().map(|start| replaced_start + start));
+        // The later permissions keep their distance from the end of the replaced part.
+        let later_starts = self.starts[positions.end..].iter();
+        starts.extend(later_starts.map(|start| start - replaced_end + new_end));
+        let before = &self.encoded[..replaced_start];
+        let after = &self.encoded[replaced_end..];
+        let parts = [before, &new.encoded, after];
         let encoded = parts.concat().into();
         Self { encoded, starts }
     }

@@ -91,7 +91,7 @@ impl Role {
         };
         let wanted = [wanted as i32, permission::Type::Readwrite as i32];
         let all = self.permissions().iter();
-        all.filter(move |p| wanted.contains(&p.perm_type))
+        all.filter(move |permission| wanted.contains(&permission.perm_type))
     }
 
     /// Returns the merged key ranges that the role may read, or write. They are computed at the first call.
@@ -117,15 +117,17 @@ impl RangePermCache {
         if self.newest.len() + 1 == UNMERGED_ROLES_MAX {
             return Self::default();
         }
-        let current = self.cached.read();
+        let cached = self.cached.read();
+        let (permission_changes, current) = &*cached;
+        // The trees contain all roles, so they must be built again.
         let effective = EffectivePermissions {
-            merged: Arc::clone(&current.1.merged),
+            merged: Arc::clone(&current.merged),
             trees: PerAccessKind::default(),
         };
         let newest = self.newest.iter().cloned();
         Self {
             newest: newest.chain([role.to_owned()]).collect(),
-            cached: RwLock::new((current.0, Arc::new(effective))),
+            cached: RwLock::new((*permission_changes, Arc::new(effective))),
         }
     }
 
@@ -133,9 +135,9 @@ impl RangePermCache {
     /// ones, which the caller fills.
     fn effective_permissions(&self, permission_changes: u64) -> Arc<EffectivePermissions> {
         {
-            let current = self.cached.read();
-            if current.0 == permission_changes {
-                return Arc::clone(&current.1);
+            let (cached_changes, effective) = &*self.cached.read();
+            if *cached_changes == permission_changes {
+                return Arc::clone(effective);
             }
         }
         let fresh = Arc::default();
@@ -158,7 +160,7 @@ impl State {
         is_covered.unwrap_or_else(|| self.tree_allows(user, kind, range))
     }
 
-    /// Returns true if they allow reading, or writing, each of the keys.
+    /// Returns true if the roles of a user together allow reading, or writing, each of the keys.
     pub(crate) fn allows_keys(
         &self,
         user: &User,
@@ -170,44 +172,43 @@ impl State {
         })
     }
 
-    /// Calls `check` with the key ranges that the roles of a user allow.
+    /// Calls `check` with the key ranges that the roles of a user allow: one set for each role. For a user with many roles, all
+    /// but the newest ones are merged into one cached set.
     fn with_allowed<R>(
         &self,
         user: &User,
         kind: AccessKind,
         check: impl FnOnce(&[&KeyRangeSet]) -> R,
     ) -> R {
-        if user.roles.len() > UNMERGED_ROLES_MAX {
-            let newest = &user.range_perm_cache.newest;
-            let effective = user
-                .range_perm_cache
-                .effective_permissions(self.permission_changes);
-            let merged = effective.merged.get(kind).get_or_init(|| {
-                let others = user
-                    .roles
-                    .iter()
-                    .filter(|role| !newest.iter().any(|n| n == role));
-                KeyRangeSet::new(self.permissions_of(others, kind))
-            });
-            let newest = self.roles(newest.iter().map(String::as_str));
-            let sets = newest.map(|role| role.allowed(kind)).chain([merged]);
-            check(&sets.collect::<Vec<_>>())
-        } else {
-            let sets = self.roles(user.roles.iter()).map(|role| role.allowed(kind));
-            check(&sets.collect::<Vec<_>>())
+        if user.roles.len() <= UNMERGED_ROLES_MAX {
+            let roles = self.roles(user.roles.iter());
+            let sets: Vec<_> = roles.map(|role| role.allowed(kind)).collect();
+            return check(&sets);
         }
+        let cache = &user.range_perm_cache;
+        let effective = cache.effective_permissions(self.permission_changes);
+        let merged = effective.merged.get(kind).get_or_init(|| {
+            let is_newest = |role: &str| cache.newest.iter().any(|newest| newest == role);
+            let older_roles = user.roles.iter().filter(|role| !is_newest(role));
+            KeyRangeSet::new(self.permissions_of(older_roles, kind))
+        });
+        let newest_roles = self.roles(cache.newest.iter().map(String::as_str));
+        let newest_sets = newest_roles.map(|role| role.allowed(kind));
+        let sets: Vec<_> = newest_sets.chain([merged]).collect();
+        check(&sets)
     }
 
     /// Returns true if a user has the role root, or may write some key. Unless `is_write`, reading one is enough.
     pub(crate) fn has_any_permission(&self, name: &str, is_write: bool) -> bool {
-        self.users.get(name).is_some_and(|user| {
-            let has = |kind| {
-                self.permissions_of(user.roles.iter(), kind)
-                    .next()
-                    .is_some()
-            };
-            user.is_root() || has(AccessKind::Write) || !is_write && has(AccessKind::Read)
-        })
+        let Some(user) = self.users.get(name) else {
+            return false;
+        };
+        let has_any = |kind| {
+            self.permissions_of(user.roles.iter(), kind)
+                .next()
+                .is_some()
+        };
+        user.is_root() || has_any(AccessKind::Write) || (!is_write && has_any(AccessKind::Read))
     }
 
     /// Decides like `allows`, but with a tree of the same shape as etcd's, for the rare ranges whose result depends on
@@ -218,7 +219,9 @@ impl State {
             .effective_permissions(self.permission_changes);
         let tree = effective.trees.get(kind).get_or_init(|| {
             let permissions = self.permissions_of(user.roles.iter(), kind);
-            RangeTree::new(permissions.map(|p| KeyRange::new(&p.key, &p.range_end)))
+            RangeTree::new(
+                permissions.map(|permission| KeyRange::new(&permission.key, &permission.range_end)),
+            )
         });
         tree.covers(range)
     }

@@ -47,9 +47,11 @@ type Range<'a> = (RangeBound<'a>, RangeBound<'a>);
 /// Returns `Less` if the range is before the other one, `Greater` if it is after it, and `Equal` if they overlap. For a range
 /// that ends before it begins, returns the same as etcd.
 fn compare_ranges(range: Range<'_>, other: Range<'_>) -> Ordering {
-    if range.0 < other.0 && range.1 <= other.0 {
+    let (start, end) = range;
+    let (other_start, other_end) = other;
+    if start < other_start && end <= other_start {
         Ordering::Less
-    } else if range.0 >= other.1 {
+    } else if start >= other_end {
         Ordering::Greater
     } else {
         Ordering::Equal
@@ -85,7 +87,9 @@ impl Default for RangeTree {
 impl RangeTree {
     /// Creates a tree of the ranges, inserted in this order. Includes invalid ranges, which an old member may have stored.
     pub(crate) fn new<'a>(ranges: impl Iterator<Item = KeyRange<'a>>) -> Self {
-        let nodes = (0..).zip(ranges).map(|(own, span)| Node::new(own, span));
+        let nodes = (0..)
+            .zip(ranges)
+            .map(|(index, range)| Node::new(index, range));
         let mut tree = Self {
             nodes: nodes.collect(),
             root: NONE,
@@ -122,8 +126,11 @@ impl RangeTree {
                 return true;
             }
             let [left, right] = node.children;
-            let is_left = self.node(left).is_some_and(|n| self.furthest(n) > key);
-            at = if is_left { left } else { right };
+            // If a range on the left ends after the key and does not contain it, no range on the right does.
+            let left_ends_after_key = self
+                .node(left)
+                .is_some_and(|child| self.furthest(child) > key);
+            at = if left_ends_after_key { left } else { right };
         }
         false
     }
@@ -143,9 +150,13 @@ impl RangeTree {
         };
         let (start, end) = node.range();
         let side = compare_ranges(range, (start, end));
+        // The subtree is skipped if `range` is after this node and does not overlap the span up to the subtree's greatest end.
         // For a range that ends before its key, this skips subtrees that it should visit, as in etcd.
-        if side.is_gt() && compare_ranges((start, self.furthest(node)), range).is_ne() {
-            return Some(reached);
+        if side.is_gt() {
+            let span = (start, self.furthest(node));
+            if compare_ranges(span, range).is_ne() {
+                return Some(reached);
+            }
         }
         let [left, right] = node.children;
         let reached = self.covered_until(left, range, reached)?;
@@ -162,6 +173,7 @@ impl RangeTree {
         let (Some(node), Some(new_node)) = (self.node(top), self.node(new)) else {
             return new;
         };
+        // The side 0 is left, and 1 is right.
         let side = usize::from(new_node.range() >= node.range());
         let child = self.insert(node.children[side], new);
         self.node_mut(top).children[side] = child;
@@ -173,30 +185,33 @@ impl RangeTree {
     /// red, as they may be after an insertion there. Returns the new root of the subtree.
     fn fix_double_red(&mut self, top: NodeIndex, side: usize) -> NodeIndex {
         let is_red = |at| self.node(at).is_some_and(|node| node.is_red);
+        let other_side = 1 - side;
         let children = self.nodes[top as usize].children;
         let child = children[side];
-        let other = children[1 - side];
-        let Some(node) = self.node(child).filter(|node| node.is_red) else {
+        let sibling = children[other_side];
+        let Some(child_node) = self.node(child).filter(|node| node.is_red) else {
             return top;
         };
-        let grandchildren = node.children.map(is_red);
-        if grandchildren == [false; 2] {
+        let is_outer_grandchild_red = is_red(child_node.children[side]);
+        let is_inner_grandchild_red = is_red(child_node.children[other_side]);
+        if !is_outer_grandchild_red && !is_inner_grandchild_red {
             return top;
         }
-        let above = if is_red(other) {
+        if is_red(sibling) {
+            // Recoloring moves the conflict up, where the caller repairs it.
             self.node_mut(child).is_red = false;
-            self.node_mut(other).is_red = false;
-            top
-        } else {
-            if grandchildren[1 - side] {
-                self.node_mut(top).children[side] = self.rotate_up(child, 1 - side);
-            }
-            let above = self.rotate_up(top, side);
-            self.node_mut(above).is_red = false;
-            above
-        };
+            self.node_mut(sibling).is_red = false;
+            self.node_mut(top).is_red = true;
+            return top;
+        }
+        // An inner grandchild is first rotated up, so that both red nodes are on the outside.
+        if is_inner_grandchild_red {
+            self.node_mut(top).children[side] = self.rotate_up(child, other_side);
+        }
+        let new_top = self.rotate_up(top, side);
+        self.node_mut(new_top).is_red = false;
         self.node_mut(top).is_red = true;
-        above
+        new_top
     }
 
     /// Rotates the child on `side` (0 is left, 1 is right) up, so that `parent` becomes its child. Returns that child.
@@ -212,9 +227,9 @@ impl RangeTree {
     /// Recomputes which node in the subtree of `top` has the greatest end, from the children of `top`.
     fn update_furthest(&mut self, top: NodeIndex) {
         let node = &self.nodes[top as usize];
-        let below = node.children.into_iter().filter_map(|at| self.node(at));
-        let all = below.map(|child| child.furthest).chain([top]);
-        let furthest = all.max_by_key(|&at| self.nodes[at as usize].range().1);
+        let children = node.children.into_iter().filter_map(|at| self.node(at));
+        let candidates = children.map(|child| child.furthest).chain([top]);
+        let furthest = candidates.max_by_key(|&at| range_bound(&self.nodes[at as usize].end));
         self.node_mut(top).furthest = furthest.unwrap_or(top);
     }
 

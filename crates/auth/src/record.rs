@@ -46,6 +46,7 @@ pub(crate) fn decode_revision(value: Option<&[u8]>) -> Result<u64, Error> {
     Ok(u64::from_be_bytes(bytes))
 }
 
+/// Encodes a row of `authUsers`. The roles are already encoded, and go between the other fields in the order of their numbers.
 pub(crate) fn encode_user(name: &str, user: &User) -> Bytes {
     let before_roles = authpb::User {
         name: Bytes::copy_from_slice(name.as_bytes()),
@@ -85,6 +86,7 @@ pub(crate) fn decode_user(key: &Bytes, value: Bytes) -> Result<(String, User), E
     Ok((name.to_owned(), user))
 }
 
+/// Encodes a row of `authRoles`: the name, followed by the permissions, which are already encoded.
 pub(crate) fn encode_role(name: &str, permissions: &PermissionList) -> Bytes {
     let before_permissions = authpb::Role {
         name: Bytes::copy_from_slice(name.as_bytes()),

@@ -54,7 +54,8 @@ impl RoleNames {
         let Ok(at) = self.search(name) else {
             return false;
         };
-        let (start, end) = (self.start(at), self.start(at + 1));
+        let start = self.start(at);
+        let end = self.start(at + 1);
         self.starts.remove(at);
         for later in &mut self.starts[at..] {
             *later -= end - start;
@@ -65,7 +66,8 @@ impl RoleNames {
 
     /// Returns the index of a name, or as an error the index at which it can be inserted.
     fn search(&self, name: &str) -> Result<usize, usize> {
-        let (mut from, mut to) = (0, self.len());
+        let mut from = 0;
+        let mut to = self.len();
         while from < to {
             let middle = from.midpoint(to);
             match self.name(middle).cmp(name) {
@@ -82,13 +84,15 @@ impl RoleNames {
         self.starts.get(at).copied().unwrap_or(self.encoded.len())
     }
 
+    /// Decodes the name at an index.
     fn name(&self, at: usize) -> &str {
         #[cfg(test)]
         NAMES_READ.set(NAMES_READ.get() + 1);
         let field = &self.encoded[self.start(at)..self.start(at + 1)];
         // The tag has one byte. The length has one or more, and all of them but the last have the highest bit set.
-        let length_end = field[1..].iter().position(|byte| *byte < 0x80);
-        let name = length_end.map(|end| &field[end + 2..]);
+        let after_tag = &field[1..];
+        let last_length_byte = after_tag.iter().position(|byte| *byte < 0x80);
+        let name = last_length_byte.map(|last| &after_tag[last + 1..]);
         let name = name.and_then(|name| str::from_utf8(name).ok());
         name.expect("only whole names are put in")
     }

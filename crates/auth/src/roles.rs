@@ -107,6 +107,7 @@ impl AuthStore {
         let permissions = if first.is_some_and(|first| first.range_end == granted.range_end) {
             list.replace(same_key.start..same_key.start + 1, slice::from_ref(granted))
         } else if list.len() >= go_sort::SHIFTING_MIN {
+            // In a long list, Go's sort puts the permission after those with the same key, so the others need no decoding.
             list.replace(same_key.end..same_key.end, slice::from_ref(granted))
         } else {
             let mut permissions = list.decode(0..list.len()).collect();
@@ -131,7 +132,7 @@ impl AuthStore {
         let list = self.role(&request.role)?;
         let same_key = list.positions_of(&request.key);
         let mut kept: Vec<Permission> = list.decode(same_key.clone()).collect();
-        kept.retain(|p| p.range_end != request.range_end);
+        kept.retain(|permission| permission.range_end != request.range_end);
         if kept.len() == same_key.len() {
             return Err(Error::PermissionNotGranted);
         }

@@ -48,8 +48,10 @@ impl Default for TokenProvider {
 
 /// Converts random numbers to the letters of a simple token. The numbers must come from a cryptographic generator.
 pub fn token_letters(random: &[u32; TOKEN_LETTERS]) -> String {
-    let letter = |&r: &u32| {
-        char::from(ALPHABET[((u64::from(r) * ALPHABET.len() as u64) >> 32) as usize & 0x3f])
+    let letter = |&number: &u32| {
+        // The product scales the number to the length of the alphabet. The mask only shows that the cast loses nothing.
+        let scaled = (u64::from(number) * ALPHABET.len() as u64) >> u32::BITS;
+        char::from(ALPHABET[(scaled & 0x3f) as usize])
     };
     random.iter().map(letter).collect()
 }
@@ -105,17 +107,14 @@ impl TokenTable {
     /// tokens that expires first.
     pub(crate) fn assign(&self, token: &str, user: &str, now_ms: u64) {
         let mut tokens = self.tokens.write();
+        let expiry_ms = |token: &Token| token.valid_until_ms.load(Ordering::Relaxed);
         if tokens.len() >= self.tokens_max {
-            tokens.retain(|_, t| t.valid_until_ms.load(Ordering::Relaxed) >= now_ms);
+            tokens.retain(|_, token| expiry_ms(token) >= now_ms);
         }
         if tokens.len() >= self.tokens_max {
-            let mut expiry_times: Vec<u64> = tokens
-                .values()
-                .map(|t| t.valid_until_ms.load(Ordering::Relaxed))
-                .collect();
-            let (_, cut, _) = expiry_times.select_nth_unstable(self.tokens_max / 16);
-            let cut = *cut;
-            tokens.retain(|_, t| t.valid_until_ms.load(Ordering::Relaxed) > cut);
+            let mut expiry_times: Vec<u64> = tokens.values().map(expiry_ms).collect();
+            let (_, &mut cutoff_ms, _) = expiry_times.select_nth_unstable(self.tokens_max / 16);
+            tokens.retain(|_, token| expiry_ms(token) > cutoff_ms);
         }
         let entry = Token {
             user: user.into(),
@@ -149,13 +148,14 @@ impl TokenTable {
 
     /// Removes expired tokens, and returns their number.
     pub(crate) fn sweep(&self, now_ms: u64) -> usize {
-        let ended = |t: &Token| t.valid_until_ms.load(Ordering::Relaxed) < now_ms;
-        if !self.tokens.read().values().any(ended) {
+        let is_expired = |token: &Token| token.valid_until_ms.load(Ordering::Relaxed) < now_ms;
+        // The write lock is taken only if there is something to remove.
+        if !self.tokens.read().values().any(is_expired) {
             return 0;
         }
         let mut tokens = self.tokens.write();
         let before = tokens.len();
-        tokens.retain(|_, t| !ended(t));
+        tokens.retain(|_, token| !is_expired(token));
         before - tokens.len()
     }
 }

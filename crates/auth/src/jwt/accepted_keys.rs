@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 
-use super::JwtKeys;
 use super::verified_tokens::{TokenHash, VerifiedTokens};
+use super::{Claims, JwtKeys};
 use crate::{Error, Identity};
 
 /// Largest number of replaced keys whose tokens are still accepted.
@@ -32,12 +32,11 @@ impl AcceptedKeys {
     /// Replaces the current keys. Tokens of the old ones are accepted for one more TTL. Does nothing if the keys are the same.
     pub(crate) fn replace(&self, new: JwtKeys, now_ms: u64) {
         let mut keys = self.keys.write();
-        match keys.first_mut() {
-            Some((current, _)) if current.options == new.options => return,
-            Some((current, until_ms)) => {
-                *until_ms = now_ms.saturating_add(current.options.ttl_ms);
+        if let Some((current, until_ms)) = keys.first_mut() {
+            if current.options == new.options {
+                return;
             }
-            None => {}
+            *until_ms = now_ms.saturating_add(current.options.ttl_ms);
         }
         self.verified.clear();
         keys.retain(|(old, until_ms)| *until_ms > now_ms && old.options != new.options);
@@ -85,18 +84,29 @@ impl AcceptedKeys {
         }
         let (claims, until_ms) = match current.verify_claims(token, unix_ms) {
             Ok(claims) => (claims, u64::MAX),
-            Err(error) => keys
-                .iter()
-                .skip(1)
-                .filter(|(_, until_ms)| now_ms < *until_ms)
-                .find_map(|(keys, until_ms)| {
-                    Some((keys.verify_claims(token, unix_ms).ok()?, *until_ms))
-                })
-                .ok_or(error)?,
+            Err(error) => verify_with_any(&keys[1..], token, now_ms, unix_ms).ok_or(error)?,
         };
         let identity = claims.identity.clone();
         // The keys are still locked, so they cannot have been replaced since the check.
         self.verified.insert(hash, claims, until_ms);
         Ok(identity)
     }
+}
+
+/// Verifies a token with those of the announced or replaced keys that are still accepted. Returns its claims, and the time until
+/// which the keys that have signed it are accepted.
+fn verify_with_any(
+    candidates: &[(Arc<JwtKeys>, u64)],
+    token: &str,
+    now_ms: u64,
+    unix_ms: u64,
+) -> Option<(Claims, u64)> {
+    for (keys, until_ms) in candidates {
+        if now_ms < *until_ms
+            && let Ok(claims) = keys.verify_claims(token, unix_ms)
+        {
+            return Some((claims, *until_ms));
+        }
+    }
+    None
 }

@@ -61,6 +61,7 @@ impl SignMethod {
         }
     }
 
+    /// Parses the private key in a PEM file for this method.
     fn parse_private_key(&self, file: &[u8]) -> Result<PrivateKey, Error> {
         let is_public =
             |block: &Block| block.is_certificate() || block.label.ends_with("PUBLIC KEY");
@@ -135,13 +136,12 @@ fn rsa_bits(der: &[u8]) -> Option<u32> {
 fn read_key(file: &[u8], kind: &str, is_other_half: fn(&Block) -> bool) -> Result<Vec<u8>, Error> {
     let invalid = |reason: String| Error::InvalidKey(format!("invalid key: {reason}"));
     let file = pem::read(file).map_err(|error| invalid(format!("{kind} key: {error}")))?;
-    let mut keys = file
+    let keys = file
         .blocks
         .into_iter()
-        .filter(|block| !block.is_parameters())
-        .collect::<Vec<_>>();
-    keys.sort_by_key(is_other_half);
-    match keys.into_iter().next() {
+        .filter(|block| !block.is_parameters());
+    // `false` is the smaller key, and the first of equal blocks wins.
+    match keys.min_by_key(is_other_half) {
         None => Err(invalid(
             "Key must be a PEM encoded PKCS1 or PKCS8 key".to_owned(),
         )),
@@ -198,6 +198,15 @@ impl PrivateKey {
         signature.map_err(|_| Error::InvalidKey("key is invalid".to_owned()))
     }
 
+    /// Fails with `KeyMismatch` unless `public` verifies the signatures of this key.
+    fn check_is_pair_with(&self, public: &ParsedPublicKey) -> Result<(), Error> {
+        let message = b"do the keys belong together?";
+        let signature = self.sign(message)?;
+        public
+            .verify_sig(message, &signature)
+            .map_err(|_| Error::KeyMismatch)
+    }
+
     fn public_key(&self) -> &[u8] {
         match self {
             Self::Hmac(_) => &[],
@@ -222,35 +231,31 @@ impl Key {
     /// Source: etcd v3.7.1 `server/auth/options.go` `Key`.
     pub(super) fn parse(options: &JwtOptions) -> Result<Self, Error> {
         let method = SignMethod::find(&options.sign_method).ok_or(Error::InvalidAuthMethod)?;
-        let given = |file: &Vec<u8>| !file.is_empty();
-        let private = Some(&options.private_key).filter(|file| given(file));
+        let has_private_key = !options.private_key.is_empty();
         if let SignMethod::Hmac(algorithm) = method {
-            let key = hmac::Key::new(algorithm, private.ok_or(Error::MissingKey)?);
+            if !has_private_key {
+                return Err(Error::MissingKey);
+            }
+            let key = hmac::Key::new(algorithm, &options.private_key);
             return Ok(Self {
                 private: Some(PrivateKey::Hmac(key)),
                 public: None,
                 method,
             });
         }
-        let private = private
-            .map(|file| method.parse_private_key(file))
-            .transpose()?;
-        let public = Some(&options.public_key)
-            .filter(|file| given(file))
-            .map(|file| method.parse_public_key(file))
-            .transpose()?;
-        let public = match (&private, public) {
-            (None, None) => return Err(Error::MissingKey),
-            (None, public) => public,
-            (Some(private), Some(public)) => {
-                let message = b"do the keys belong together?";
-                let is_pair = public.verify_sig(message, &private.sign(message)?).is_ok();
-                Some(public)
-                    .filter(|_| is_pair)
-                    .ok_or(Error::KeyMismatch)?
-                    .into()
+        let mut private = None;
+        if has_private_key {
+            private = Some(method.parse_private_key(&options.private_key)?);
+        }
+        let public = if options.public_key.is_empty() {
+            let private = private.as_ref().ok_or(Error::MissingKey)?;
+            method.public_key(private.public_key())
+        } else {
+            let public = method.parse_public_key(&options.public_key)?;
+            if let Some(private) = &private {
+                private.check_is_pair_with(&public)?;
             }
-            (Some(private), None) => method.public_key(private.public_key()),
+            Some(public)
         };
         Ok(Self {
             private,

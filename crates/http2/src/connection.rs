@@ -32,6 +32,9 @@ const DEFAULT_WINDOW_BYTES: u32 = 65_535;
 /// arrive before the ack.
 const LAST_PING: [u8; 8] = *b"lastping";
 
+/// Number of ids that the send queue may have, beyond two for each open stream, before those of closed streams are removed.
+const SEND_QUEUE_SLACK: usize = 64;
+
 /// Id of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StreamId(pub(crate) u32);
@@ -372,6 +375,7 @@ impl<B: Buf> Connection<B> {
     fn reset_stream(&mut self, id: u32, code: ErrorCode) {
         self.output
             .push_frame(kind::RST_STREAM, 0, id, &code.0.to_be_bytes());
+        // A reset for an error counts towards the peer's limit of control frames.
         if code != ErrorCode::NO_ERROR && code != ErrorCode::CANCEL {
             self.control_bytes += HEADER_BYTES;
         }
@@ -387,16 +391,18 @@ impl<B: Buf> Connection<B> {
 
     /// Removes a stream with its unread data, and wakes its task.
     fn remove_stream(&mut self, id: u32) {
-        if let Some(mut stream) = self.streams.remove(id) {
-            stream.wake();
-            // The send queue is not emptied while the connection's window is 0, so the ids of reset streams would pile up.
-            if stream.is_queued && self.send_queue.len() > 2 * self.streams.len() + 64 {
-                let streams = &self.streams;
-                self.send_queue.retain(|id| streams.contains(*id));
-            }
-            self.unread -= stream.received.len();
-            self.unread_bytes -= stream.received.iter().map(Bytes::len).sum::<usize>();
+        let Some(mut stream) = self.streams.remove(id) else {
+            return;
+        };
+        stream.wake();
+        // The send queue is not emptied while the connection's window is 0, so the ids of reset streams would pile up.
+        let queue_len_max = 2 * self.streams.len() + SEND_QUEUE_SLACK;
+        if stream.is_queued && self.send_queue.len() > queue_len_max {
+            let streams = &self.streams;
+            self.send_queue.retain(|id| streams.contains(*id));
         }
+        self.unread -= stream.received.len();
+        self.unread_bytes -= stream.received.iter().map(Bytes::len).sum::<usize>();
     }
 }
 

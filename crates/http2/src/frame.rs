@@ -9,6 +9,9 @@ pub(crate) const HEADER_BYTES: usize = 9;
 /// Longest payload of a frame in both directions, in bytes: the default of `SETTINGS_MAX_FRAME_SIZE`.
 pub(crate) const PAYLOAD_MAX_BYTES: usize = 16 * 1024;
 
+/// Mask for a stream id or a window increment, which have only 31 bits.
+pub(crate) const WITHOUT_RESERVED_BIT: u32 = 0x7fff_ffff;
+
 /// Frame types.
 pub(crate) mod kind {
     pub(crate) const DATA: u8 = 0;
@@ -52,12 +55,13 @@ pub(crate) struct FrameHeader {
 impl FrameHeader {
     /// Parses the header at the beginning of `bytes`, or returns `None` if it is incomplete.
     pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
-        let [l0, l1, l2, kind, flags, s0, s1, s2, s3] = *bytes.first_chunk::<HEADER_BYTES>()?;
+        let header = bytes.first_chunk::<HEADER_BYTES>()?;
+        let [len_high, len_middle, len_low, kind, flags, stream_id @ ..] = *header;
         Some(Self {
-            len: usize::from(l0) << 16 | usize::from(l1) << 8 | usize::from(l2),
+            len: u32::from_be_bytes([0, len_high, len_middle, len_low]) as usize,
             kind,
             flags,
-            stream_id: u32::from_be_bytes([s0, s1, s2, s3]) & 0x7fff_ffff,
+            stream_id: u32::from_be_bytes(stream_id) & WITHOUT_RESERVED_BIT,
         })
     }
 

@@ -34,16 +34,19 @@ impl RequestHead {
     /// Returns the value of the first field with this name, which must be in lower case.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&Bytes> {
-        let field = self.fields.iter().find(|f| f.name == name.as_bytes());
-        field.map(|f| &f.value)
+        let field = self
+            .fields
+            .iter()
+            .find(|field| field.name == name.as_bytes());
+        field.map(|field| &field.value)
     }
 
     /// Returns the values of all fields with this name, which must be in lower case.
     pub fn values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Bytes> {
         let fields = self.fields.iter();
         fields
-            .filter(move |f| f.name == name.as_bytes())
-            .map(|f| &f.value)
+            .filter(move |field| field.name == name.as_bytes())
+            .map(|field| &field.value)
     }
 
     /// Creates the header from the fields of a header block. The error describes the malformed part.
@@ -52,7 +55,7 @@ impl RequestHead {
     pub(crate) fn from_fields(mut fields: Vec<Field>) -> Result<Self, &'static str> {
         let pseudo_count = fields
             .iter()
-            .take_while(|f| f.name.first() == Some(&b':'))
+            .take_while(|field| field.name.first() == Some(&b':'))
             .count();
         check_fields(&fields[pseudo_count..])?;
         let mut head = Self::default();
@@ -94,17 +97,22 @@ impl RequestHead {
 
 /// Returns the value of `content-length`, or `None` if there is none. Fails unless it is digits, and the same in each field.
 fn content_length(fields: &[Field]) -> Result<Option<u64>, &'static str> {
-    let mut lengths = fields.iter().filter(|f| &f.name[..] == b"content-length");
+    let mut lengths = fields
+        .iter()
+        .filter(|field| &field.name[..] == b"content-length");
     let Some(field) = lengths.next() else {
         return Ok(None);
     };
     if lengths.any(|other| other.value != field.value) {
         return Err("conflicting content-length fields");
     }
-    let text = std::str::from_utf8(&field.value).ok();
-    let digits = text.filter(|text| !text.starts_with('+'));
-    let parsed = digits.and_then(|text| text.parse().ok());
-    parsed.map(Some).ok_or("a non-numeric content-length")
+    const NOT_NUMERIC: &str = "a non-numeric content-length";
+    let text = std::str::from_utf8(&field.value).map_err(|_| NOT_NUMERIC)?;
+    // `parse` would accept this sign.
+    if text.starts_with('+') {
+        return Err(NOT_NUMERIC);
+    }
+    text.parse().map(Some).map_err(|_| NOT_NUMERIC)
 }
 
 /// Validates the fields after the pseudo-header fields, or those of trailers.
@@ -119,8 +127,8 @@ pub(crate) fn check_fields(fields: &[Field]) -> Result<(), &'static str> {
         if !is_value(value) {
             return Err("a value with control characters");
         }
-        let is_te = &name[..] == b"te" && &value[..] != b"trailers";
-        if is_te || CONNECTION_FIELDS.contains(&&name[..]) {
+        let is_forbidden_te = &name[..] == b"te" && &value[..] != b"trailers";
+        if is_forbidden_te || CONNECTION_FIELDS.contains(&&name[..]) {
             return Err("a connection-specific header field");
         }
     }

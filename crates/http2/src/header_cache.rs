@@ -25,8 +25,8 @@ impl KnownHeads {
         if self.table_version != table_version {
             return None;
         }
-        let known = self.heads.iter().find(|(known, _)| **known == *block)?;
-        Some(known.1.clone())
+        let (_, head) = self.heads.iter().find(|(known, _)| **known == *block)?;
+        Some(head.clone())
     }
 
     /// Caches the header of a block that did not change the decoder's table, unless the block is long. Drops the headers of

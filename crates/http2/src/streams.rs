@@ -49,11 +49,15 @@ impl<S> Streams<S> {
         self.get(id).is_some()
     }
 
+    /// Removes a stream, which leaves a gap. Compacts the list if most entries are gaps, and frees a large unused capacity.
     pub(crate) fn remove(&mut self, id: u32) -> Option<S> {
         let position = self.position(id)?;
-        let stream = self.entries[position].1.take()?;
+        let (_, slot) = &mut self.entries[position];
+        let stream = slot.take()?;
         self.len -= 1;
-        while self.entries.pop_front_if(|(_, s)| s.is_none()).is_some() {}
+        while let Some((_, None)) = self.entries.front() {
+            self.entries.pop_front();
+        }
         if self.entries.len() > 2 * self.len {
             self.entries.retain(|(_, stream)| stream.is_some());
         }
@@ -79,11 +83,15 @@ impl<S> Streams<S> {
     /// Returns the index of the entry with this id, which may be the gap of a closed stream.
     fn position(&self, id: u32) -> Option<usize> {
         // Clients use every odd number, so a recent stream is found without a search.
-        let from_end = usize::try_from(self.entries.back()?.0.checked_sub(id)? / 2).ok()?;
-        let guess = (self.entries.len() - 1).checked_sub(from_end);
-        guess
-            .filter(|guess| self.entries[*guess].0 == id)
-            .or_else(|| self.entries.binary_search_by_key(&id, |e| e.0).ok())
+        let (last_id, _) = self.entries.back()?;
+        let from_end = usize::try_from(last_id.checked_sub(id)? / 2).ok()?;
+        if let Some(guess) = (self.entries.len() - 1).checked_sub(from_end) {
+            let (id_at_guess, _) = self.entries[guess];
+            if id_at_guess == id {
+                return Some(guess);
+            }
+        }
+        self.entries.binary_search_by_key(&id, |(id, _)| *id).ok()
     }
 }
 

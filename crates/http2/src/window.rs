@@ -30,13 +30,17 @@ impl WindowBudget {
 
     /// Takes up to `wanted` bytes, but at most an eighth of the remaining budget. Returns the number taken.
     pub(crate) fn take(&self, wanted: u32) -> u32 {
-        let granted = |left: usize| u32::try_from(left / GRANT_DIVISOR).unwrap_or(u32::MAX);
-        let subtract_granted = |left| Some(left - wanted.min(granted(left)) as usize);
-        let before =
+        let granted_of = |left: usize| {
+            let grant_max = u32::try_from(left / GRANT_DIVISOR).unwrap_or(u32::MAX);
+            wanted.min(grant_max)
+        };
+        let subtract_granted = |left| Some(left - granted_of(left) as usize);
+        let updated =
             self.left_bytes
                 .fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract_granted);
-        let (Ok(before) | Err(before)) = before;
-        wanted.min(granted(before))
+        // The update never fails. Both variants have the previous value.
+        let (Ok(left_before) | Err(left_before)) = updated;
+        granted_of(left_before)
     }
 
     pub(crate) fn give_back(&self, bytes: u32) {

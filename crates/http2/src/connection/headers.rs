@@ -14,6 +14,9 @@ use crate::stream::Stream;
 /// Longest encoded header block, in bytes.
 const HEADER_BLOCK_MAX_BYTES: usize = 128 * 1024;
 
+/// Length of the priority at the start of a HEADERS frame, in bytes: a stream id and a weight.
+const PRIORITY_BYTES: usize = 5;
+
 /// Header block that spans several frames.
 #[derive(Debug)]
 pub(super) struct HeaderBlock {
@@ -29,6 +32,7 @@ pub(super) enum Rejection {
 }
 
 impl<B: Buf> Connection<B> {
+    /// Handles a HEADERS frame. Processes its header block if that is complete, and otherwise keeps it for CONTINUATION frames.
     pub(super) fn receive_headers(
         &mut self,
         header: FrameHeader,
@@ -39,7 +43,7 @@ impl<B: Buf> Connection<B> {
         }
         let mut fragment = strip_padding(header, payload)?;
         if header.has(flag::PRIORITY) {
-            let parts = fragment.split_at_checked(5);
+            let parts = fragment.split_at_checked(PRIORITY_BYTES);
             let (priority, rest) =
                 parts.ok_or(Error::frame_size("HEADERS without its priority"))?;
             check_priority(header, priority)?;
@@ -57,6 +61,7 @@ impl<B: Buf> Connection<B> {
         Ok(())
     }
 
+    /// Adds a CONTINUATION frame to the incomplete header block, and processes the block once it is complete.
     pub(super) fn receive_continuation(
         &mut self,
         header: FrameHeader,
@@ -107,18 +112,18 @@ impl<B: Buf> Connection<B> {
             return Ok(Ok(head));
         }
         let (fields, is_truncated) = self.decode_fields(block)?;
-        let head = if is_truncated {
-            Err(Rejection::TooLong)
-        } else {
-            let head = RequestHead::from_fields(fields);
-            head.map(Arc::new).map_err(|_| Rejection::Malformed)
-        };
-        if let Ok(head) = &head
-            && version == self.decoder.table_version()
-        {
-            self.known_heads.insert(block, version, head);
+        if is_truncated {
+            return Ok(Err(Rejection::TooLong));
         }
-        Ok(head)
+        let Ok(head) = RequestHead::from_fields(fields) else {
+            return Ok(Err(Rejection::Malformed));
+        };
+        let head = Arc::new(head);
+        // A block that changes the decoder's table must be decoded each time.
+        if version == self.decoder.table_version() {
+            self.known_heads.insert(block, version, &head);
+        }
+        Ok(Ok(head))
     }
 
     /// Opens a stream for a request, or rejects it. Ignores it if the connection is closing. `is_end` is true if the request
@@ -141,13 +146,17 @@ impl<B: Buf> Connection<B> {
         let mut stream = Stream::new(window, i64::from(self.peer_stream_window));
         stream.is_request_complete = is_end;
         let head = match head {
-            Ok(head) if !is_end || head.content_length.is_none_or(|len| len == 0) => head,
+            Ok(head) => head,
             Err(Rejection::TooLong) => {
                 self.streams.push(id, stream);
                 return self.reject_large_header_list(id);
             }
-            _ => return self.reset_stream(id, ErrorCode::PROTOCOL_ERROR),
+            Err(Rejection::Malformed) => return self.reset_stream(id, ErrorCode::PROTOCOL_ERROR),
         };
+        let announces_body = head.content_length.is_some_and(|len| len > 0);
+        if is_end && announces_body {
+            return self.reset_stream(id, ErrorCode::PROTOCOL_ERROR);
+        }
         stream.body_left = head.content_length;
         self.streams.push(id, stream);
         self.requests.push_back((StreamId(id), head));
@@ -170,14 +179,14 @@ impl<B: Buf> Connection<B> {
             }
             return Ok(());
         };
-        let is_short = stream.body_left.is_some_and(|left| left > 0);
+        let is_body_incomplete = stream.body_left.is_some_and(|left| left > 0);
         if stream.is_request_complete {
             return Err(Error::Violation {
                 code: ErrorCode::STREAM_CLOSED,
                 reason: "a header for a request that is complete",
             });
         }
-        if !is_end || is_short || check_fields(fields).is_err() {
+        if !is_end || is_body_incomplete || check_fields(fields).is_err() {
             self.reset_stream(id, ErrorCode::PROTOCOL_ERROR);
         } else {
             stream.is_request_complete = true;

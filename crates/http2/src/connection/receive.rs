@@ -5,7 +5,9 @@ use super::blocked::PROBE_PING;
 use super::refuse::ActiveRefusal;
 use super::{Connection, LAST_PING, Refusal};
 use crate::error::{Error, ErrorCode};
-use crate::frame::{FrameHeader, HEADER_BYTES, PAYLOAD_MAX_BYTES, flag, kind};
+use crate::frame::{
+    FrameHeader, HEADER_BYTES, PAYLOAD_MAX_BYTES, WITHOUT_RESERVED_BIT, flag, kind,
+};
 use crate::stream::Stream;
 use crate::window::{BDP_PING, WINDOW_MAX_BYTES};
 
@@ -16,6 +18,12 @@ pub(super) const MAX_CONCURRENT_STREAMS: u16 = 3;
 pub(super) const INITIAL_WINDOW_SIZE: u16 = 4;
 const MAX_FRAME_SIZE: u16 = 5;
 pub(super) const MAX_HEADER_LIST_SIZE: u16 = 6;
+
+/// Length of one setting, in bytes: its id in two, and its value in four.
+const SETTING_BYTES: usize = 6;
+
+/// Allowed values of `MAX_FRAME_SIZE`, in bytes.
+const FRAME_SIZES: std::ops::RangeInclusive<u32> = 0x4000..=0xff_ffff;
 
 /// Most bytes of control frames that may wait for their responses to be written, in addition to the output's limit. Without
 /// this limit, the responses would pile up if a peer reads nothing.
@@ -155,22 +163,26 @@ impl<B: Buf> Connection<B> {
         }
         let padding = payload_len - u32::try_from(data.len()).unwrap_or(payload_len);
         self.unread_bytes += data.len();
-        if !data.is_empty() && push_data(stream, data) {
-            self.unread += 1;
-            self.borrowing.push(id);
+        if !data.is_empty() {
+            let is_new_piece = push_data(stream, data);
+            if is_new_piece {
+                self.unread += 1;
+                self.borrowing.push(id);
+            }
         }
         stream.wake();
         if is_end {
             return Ok(());
         }
         // Padding is never read, so it is released at once.
-        let more = stream.window.release(padding);
+        let increment = stream.window.release(padding);
         let window_left = stream.window.available();
-        if let Some(more) = more {
-            self.send_window_update(id, more);
+        if let Some(increment) = increment {
+            self.send_window_update(id, increment);
         }
         // By the time the ping arrives, the client has sent the rest of the stream's window.
-        if window_left < i64::from(self.initial_stream_window() / 4 * 3) {
+        let is_quarter_used = window_left < i64::from(self.initial_stream_window() / 4 * 3);
+        if is_quarter_used {
             self.measure_path(payload_len);
         }
         Ok(())
@@ -199,6 +211,7 @@ impl<B: Buf> Connection<B> {
         Ok(())
     }
 
+    /// Applies the peer's SETTINGS frame and acknowledges it. An acknowledgement of this side's settings has no effect.
     fn receive_settings(&mut self, header: FrameHeader, payload: &[u8]) -> Result<(), Error> {
         if header.stream_id != 0 {
             return Err(Error::protocol("SETTINGS on a stream"));
@@ -210,18 +223,19 @@ impl<B: Buf> Connection<B> {
                 Err(Error::frame_size("an acknowledgement with settings"))
             };
         }
-        let (settings, rest) = payload.as_chunks::<6>();
+        let (settings, rest) = payload.as_chunks::<SETTING_BYTES>();
         if !rest.is_empty() {
             return Err(Error::frame_size("SETTINGS of an odd length"));
         }
         let old_window = self.peer_stream_window;
-        for [i0, i1, v0, v1, v2, v3] in settings {
-            let value = u32::from_be_bytes([*v0, *v1, *v2, *v3]);
-            self.apply_setting(u16::from_be_bytes([*i0, *i1]), value)?;
+        for &[id_high, id_low, value @ ..] in settings {
+            let id = u16::from_be_bytes([id_high, id_low]);
+            self.apply_setting(id, u32::from_be_bytes(value))?;
         }
         // Only the last value of a frame counts, since each change visits all streams.
         let change = i64::from(self.peer_stream_window) - i64::from(old_window);
         if change != 0 {
+            // Visiting the streams is work that counts towards the peer's limit of control frames.
             self.control_bytes += self.streams.len();
             self.change_send_windows(change)?;
         }
@@ -232,6 +246,7 @@ impl<B: Buf> Connection<B> {
         Ok(())
     }
 
+    /// Applies one setting of the peer. Fails for a value that the protocol forbids, and ignores unknown settings.
     fn apply_setting(&mut self, id: u16, value: u32) -> Result<(), Error> {
         match id {
             HEADER_TABLE_SIZE => self
@@ -242,7 +257,7 @@ impl<B: Buf> Connection<B> {
                 return Err(Error::flow_control("a window that is too large"));
             }
             INITIAL_WINDOW_SIZE => self.peer_stream_window = value,
-            MAX_FRAME_SIZE if !(0x4000..=0xff_ffff).contains(&value) => {
+            MAX_FRAME_SIZE if !FRAME_SIZES.contains(&value) => {
                 return Err(Error::protocol("a frame size that is not allowed"));
             }
             _ => {}
@@ -260,7 +275,9 @@ impl<B: Buf> Connection<B> {
         }
         if change > 0 {
             let ids: Vec<u32> = self.streams.iter_mut().map(|(id, _)| id).collect();
-            ids.into_iter().for_each(|id| self.queue_stream(id));
+            for id in ids {
+                self.queue_stream(id);
+            }
         }
         Ok(())
     }
@@ -305,11 +322,13 @@ impl<B: Buf> Connection<B> {
         self.grow_connection_window(window);
     }
 
+    /// Grows the send window of the connection (id 0) or of a stream. An increment of zero or an overflow ends the connection,
+    /// or resets that stream.
     fn receive_window_update(&mut self, header: FrameHeader, payload: &[u8]) -> Result<(), Error> {
         let Ok(bytes) = <[u8; 4]>::try_from(payload) else {
             return Err(Error::frame_size("WINDOW_UPDATE must be four bytes"));
         };
-        let increment = i64::from(u32::from_be_bytes(bytes) & WINDOW_MAX_BYTES);
+        let increment = i64::from(u32::from_be_bytes(bytes) & WITHOUT_RESERVED_BIT);
         let id = header.stream_id;
         if id == 0 {
             self.send_window += increment;
@@ -345,6 +364,7 @@ impl<B: Buf> Connection<B> {
         let id = header.stream_id;
         self.check_is_opened(id)?;
         self.remove_stream(id);
+        // A request that is not accepted yet is dropped too.
         if let Ok(index) = self
             .requests
             .binary_search_by_key(&id, |(stream, _)| stream.0)
@@ -375,17 +395,23 @@ fn count_data<B>(
     if stream.is_request_complete {
         return Err(ErrorCode::STREAM_CLOSED);
     }
-    if !stream.window.receive(payload_len) {
-        let rest = grace_bytes.checked_sub(payload_len);
-        *grace_bytes = rest.ok_or(ErrorCode::FLOW_CONTROL_ERROR)?;
+    let is_within_window = stream.window.receive(payload_len);
+    if !is_within_window {
+        // The peer may have sent the frame before it learned that the window has become narrow.
+        let grace_left = grace_bytes.checked_sub(payload_len);
+        *grace_bytes = grace_left.ok_or(ErrorCode::FLOW_CONTROL_ERROR)?;
     }
     if stream.received.len() >= PIECES_MAX {
         return Err(ErrorCode::ENHANCE_YOUR_CALM);
     }
-    if let Some(left) = &mut stream.body_left {
-        let rest = left.checked_sub(data_len as u64);
-        let rest = rest.filter(|rest| !is_end || *rest == 0);
-        *left = rest.ok_or(ErrorCode::PROTOCOL_ERROR)?;
+    if let Some(body_left) = &mut stream.body_left {
+        let Some(left) = body_left.checked_sub(data_len as u64) else {
+            return Err(ErrorCode::PROTOCOL_ERROR);
+        };
+        if is_end && left > 0 {
+            return Err(ErrorCode::PROTOCOL_ERROR);
+        }
+        *body_left = left;
     }
     stream.is_request_complete = is_end;
     Ok(())
@@ -410,8 +436,10 @@ fn push_data<B>(stream: &mut Stream<B>, data: Bytes) -> bool {
 
 /// Rejects a priority that makes a stream depend on itself. Priorities have no other effect.
 pub(super) fn check_priority(header: FrameHeader, priority: &[u8]) -> Result<(), Error> {
-    let parent = priority.first_chunk().map(|id| u32::from_be_bytes(*id));
-    if parent.is_some_and(|id| id & WINDOW_MAX_BYTES == header.stream_id) {
+    let parent = priority
+        .first_chunk()
+        .map(|id| u32::from_be_bytes(*id) & WITHOUT_RESERVED_BIT);
+    if parent == Some(header.stream_id) {
         return Err(Error::protocol("a stream that depends on itself"));
     }
     Ok(())

@@ -43,28 +43,31 @@ impl<B: Buf> Connection<B> {
         &mut self,
         header: FrameHeader,
         input: &mut BytesMut,
-        ActiveRefusal { rule, block }: &mut ActiveRefusal<'_>,
+        refusal: &mut ActiveRefusal<'_>,
     ) -> Result<bool, Error> {
         let Some(body) = self.body_of_short_request(header, input) else {
             // The frame may change the encoder's table, which makes the cached response invalid.
-            block.clear();
+            refusal.block.clear();
             return Ok(false);
         };
         let id = header.stream_id;
         let body_len = body.len();
         let head = self.decode_request(&input[..header.len])?;
-        let is_refused = head
-            .as_ref()
-            .is_ok_and(|head| head.content_length.is_none() && (rule.applies_to)(head, body));
+        let is_refused = match &head {
+            // Only a stream checks a body against its `content-length`.
+            Ok(head) if head.content_length.is_none() => (refusal.rule.applies_to)(head, body),
+            _ => false,
+        };
         input.advance(header.len);
         if is_refused {
+            // This skips the DATA frame.
             input.advance(HEADER_BYTES + body_len);
             self.last_stream_id = id;
             let body_len = u32::try_from(body_len).unwrap_or(u32::MAX);
             self.receive_into_connection_window(body_len)?;
-            self.send_refusal(id, rule.response, block);
+            self.send_refusal(id, refusal.rule.response, &mut refusal.block);
         } else {
-            block.clear();
+            refusal.block.clear();
             self.open_stream(id, false, head);
         }
         Ok(true)
@@ -95,10 +98,12 @@ impl<B: Buf> Connection<B> {
             return None;
         }
         let rest = input.get(header.len..)?;
-        let data = FrameHeader::parse(rest).filter(|data| {
-            (data.kind, data.flags, data.stream_id) == (kind::DATA, flag::END_STREAM, id)
-                && data.len <= PAYLOAD_MAX_BYTES
-        })?;
+        let data = FrameHeader::parse(rest)?;
+        let is_whole_body =
+            data.kind == kind::DATA && data.flags == flag::END_STREAM && data.stream_id == id;
+        if !is_whole_body || data.len > PAYLOAD_MAX_BYTES {
+            return None;
+        }
         rest.get(HEADER_BYTES..HEADER_BYTES + data.len)
     }
 }

@@ -40,18 +40,17 @@ impl<B: Buf> Connection<B> {
         let len = payload.remaining();
         let window = usize::try_from(stream.send_window.min(self.send_window)).unwrap_or(0);
         let has_turn = self.send_queue.is_empty() && stream.unsent.is_empty();
-        if has_turn
-            && (1..=window.min(PAYLOAD_MAX_BYTES)).contains(&len)
-            && self.output.len() < self.config.output_max_bytes
-        {
+        let fits_one_frame = len > 0 && len <= window.min(PAYLOAD_MAX_BYTES);
+        let has_output_room = self.output.len() < self.config.output_max_bytes;
+        if has_turn && fits_one_frame && has_output_room {
             // Most responses are short and can be sent at once.
             stream.send_window -= as_window(len);
             self.send_window -= as_window(len);
             self.has_responded = true;
-            if self
+            let is_shared = self
                 .output
-                .push_frame_from(kind::DATA, 0, id.0, &mut payload, len)
-            {
+                .push_frame_from(kind::DATA, 0, id.0, &mut payload, len);
+            if is_shared {
                 self.output.keep(payload);
             }
         } else if len > 0 {
@@ -114,6 +113,7 @@ impl<B: Buf> Connection<B> {
         self.end_response(id);
     }
 
+    /// Encodes and sends a header block. A small buffer is kept for the next block.
     fn send_header_block<'n, 'v>(
         &mut self,
         id: u32,
@@ -147,7 +147,8 @@ impl<B: Buf> Connection<B> {
 
     /// Closes a stream whose response is complete. If the request is incomplete, the peer is asked to stop sending it.
     fn end_response(&mut self, id: u32) {
-        let is_complete = self.streams.get(id).is_some_and(|s| s.is_request_complete);
+        let stream = self.streams.get(id);
+        let is_complete = stream.is_some_and(|stream| stream.is_request_complete);
         if is_complete {
             self.remove_stream(id);
         } else {
@@ -197,9 +198,9 @@ impl<B: Buf> Connection<B> {
         stream.is_shared |= self.output.push_frame_from(kind::DATA, 0, id, payload, len);
         if !payload.has_remaining() {
             let payload = stream.unsent.pop_front();
-            if std::mem::take(&mut stream.is_shared)
-                && let Some(payload) = payload
-            {
+            // The payload must live until the frames that share its memory are written.
+            let is_shared = std::mem::take(&mut stream.is_shared);
+            if is_shared && let Some(payload) = payload {
                 self.output.keep(payload);
             }
         }
@@ -210,7 +211,8 @@ impl<B: Buf> Connection<B> {
             return self.queue_stream(id);
         }
         if let Some(trailers) = stream.trailers.take() {
-            self.send_last_frame(id, trailers.iter().map(|(n, v)| (*n, &v[..])));
+            let fields = trailers.iter().map(|(name, value)| (*name, &value[..]));
+            self.send_last_frame(id, fields);
         }
     }
 }

@@ -68,8 +68,10 @@ impl<B: Buf> Connection<B> {
         for (id, stream) in self.streams.iter_mut() {
             stream.window.resize(window);
             // Data that was too little for an update of the wide window may fill the narrow one.
-            if !stream.is_request_complete {
-                updates.extend(stream.window.release(0).map(|increment| (id, increment)));
+            if !stream.is_request_complete
+                && let Some(increment) = stream.window.release(0)
+            {
+                updates.push((id, increment));
             }
         }
         for (id, increment) in updates {

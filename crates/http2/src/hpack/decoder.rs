@@ -1,8 +1,9 @@
 //! Decoder of header blocks. Source: RFC 7541 sections 3 and 6.
 use bytes::Bytes;
 
+use super::huffman;
+use super::integer::Prefix;
 use super::table::{Table, size_of_field};
-use super::{huffman, integer};
 
 /// Size of the dynamic table that the peer may use, in bytes: the default of `SETTINGS_HEADER_TABLE_SIZE`.
 const TABLE_MAX_BYTES: usize = 4_096;
@@ -48,10 +49,11 @@ impl Decoder {
         let mut fields = Vec::with_capacity(12);
         let mut remaining_bytes = list_max_bytes;
         let mut is_truncated = false;
+        // Updates of the table size are allowed only before the first field.
         let mut may_resize = true;
         while let Some(first) = block.first() {
-            if first & 0xe0 == 0x20 {
-                let (size, rest) = integer::decode(block, 5).ok_or(Malformed)?;
+            if Prefix::TABLE_SIZE_UPDATE.matches(*first) {
+                let (size, rest) = Prefix::TABLE_SIZE_UPDATE.decode(block).ok_or(Malformed)?;
                 if !may_resize || size > TABLE_MAX_BYTES {
                     return Err(Malformed);
                 }
@@ -82,20 +84,20 @@ impl Decoder {
         block: &'a [u8],
         string_max: usize,
     ) -> Option<(Field, &'a [u8])> {
-        if first & 0x80 != 0 {
-            let (index, rest) = integer::decode(block, 7)?;
+        if Prefix::INDEXED_FIELD.matches(first) {
+            let (index, rest) = Prefix::INDEXED_FIELD.decode(block)?;
             return Some((self.table.get(index)?, rest));
         }
-        let is_indexed = first & 0x40 != 0;
-        let (index, rest) = integer::decode(block, if is_indexed { 6 } else { 4 })?;
-        let (name, rest) = if index == 0 {
+        let is_added_to_table = Prefix::LITERAL_WITH_INDEXING.matches(first);
+        let (name_index, rest) = Prefix::of_literal(is_added_to_table).decode(block)?;
+        let (name, rest) = if name_index == 0 {
             decode_string(rest, string_max)?
         } else {
-            (self.table.get(index)?.name, rest)
+            (self.table.get(name_index)?.name, rest)
         };
         let (value, rest) = decode_string(rest, string_max)?;
         let field = Field { name, value };
-        if is_indexed {
+        if is_added_to_table {
             self.table.insert(field.clone());
         }
         Some((field, rest))
@@ -105,8 +107,8 @@ impl Decoder {
 /// Decodes a string literal, and returns it with the remaining bytes. `max` limits only Huffman-coded strings. The
 /// result is a copy, so that table entries keep no socket buffer in memory.
 fn decode_string(block: &[u8], max: usize) -> Option<(Bytes, &[u8])> {
-    let is_huffman = block.first()? & 0x80 != 0;
-    let (len, rest) = integer::decode(block, 7)?;
+    let is_huffman = !Prefix::PLAIN_STRING.matches(*block.first()?);
+    let (len, rest) = Prefix::PLAIN_STRING.decode(block)?;
     let (raw, rest) = rest.split_at_checked(len)?;
     let text = if is_huffman {
         huffman::decode(raw, max)?.into()

@@ -2,7 +2,7 @@
 use bytes::Bytes;
 
 use super::Field;
-use super::integer;
+use super::integer::Prefix;
 use super::table::{STATIC, Table};
 
 /// Largest size of the encoder's table, in bytes, even if the peer allows more. Responses have few different fields.
@@ -49,9 +49,9 @@ impl Encoder {
         out: &mut Vec<u8>,
     ) {
         if let Some(smallest) = self.pending_size_update.take() {
-            integer::encode(smallest, 5, 0x20, out);
+            Prefix::TABLE_SIZE_UPDATE.encode(smallest, out);
             if smallest < self.size_max {
-                integer::encode(self.size_max, 5, 0x20, out);
+                Prefix::TABLE_SIZE_UPDATE.encode(self.size_max, out);
             }
         }
         for (name, value) in fields {
@@ -63,31 +63,48 @@ impl Encoder {
     /// its value is short.
     fn encode_field(&mut self, name: &str, value: &[u8], out: &mut Vec<u8>) {
         // The dynamic table is searched first. It is shorter than the static one, and has most fields.
-        let is_known = |(n, v): &(&str, &str)| *n == name && v.as_bytes() == value;
-        let static_index = || STATIC.iter().position(is_known).map(|place| place + 1);
         let index = self.table.find(name.as_bytes(), value);
-        if let Some(index) = index.or_else(static_index) {
-            return integer::encode(index, 7, 0x80, out);
+        if let Some(index) = index.or_else(|| static_field_index(name, value)) {
+            return Prefix::INDEXED_FIELD.encode(index, out);
         }
-        let is_kept = value.len() <= INDEXED_VALUE_MAX;
-        let (prefix, first) = if is_kept { (6, 0x40) } else { (4, 0) };
-        match STATIC.iter().position(|(n, _)| *n == name) {
-            Some(place) => integer::encode(place + 1, prefix, first, out),
+        let is_added_to_table = value.len() <= INDEXED_VALUE_MAX;
+        let literal = Prefix::of_literal(is_added_to_table);
+        match static_name_index(name) {
+            Some(index) => literal.encode(index, out),
             None => {
-                out.push(first);
-                integer::encode(name.len(), 7, 0, out);
-                out.extend_from_slice(name.as_bytes());
+                // The index 0 means that the name follows.
+                literal.encode(0, out);
+                encode_string(name.as_bytes(), out);
             }
         }
-        integer::encode(value.len(), 7, 0, out);
-        out.extend_from_slice(value);
-        if is_kept {
+        encode_string(value, out);
+        if is_added_to_table {
             self.table.insert(Field {
                 name: Bytes::copy_from_slice(name.as_bytes()),
                 value: Bytes::copy_from_slice(value),
             });
         }
     }
+}
+
+/// Returns the index of a field in the static table.
+fn static_field_index(name: &str, value: &[u8]) -> Option<usize> {
+    let position = STATIC.iter().position(|(known_name, known_value)| {
+        *known_name == name && known_value.as_bytes() == value
+    })?;
+    Some(position + 1)
+}
+
+/// Returns the index of the first field with this name in the static table.
+fn static_name_index(name: &str) -> Option<usize> {
+    let position = STATIC.iter().position(|(known, _)| *known == name)?;
+    Some(position + 1)
+}
+
+/// Appends a string literal without Huffman coding.
+fn encode_string(text: &[u8], out: &mut Vec<u8>) {
+    Prefix::PLAIN_STRING.encode(text.len(), out);
+    out.extend_from_slice(text);
 }
 
 #[cfg(test)]

@@ -25,6 +25,9 @@ const LENGTHS: [u8; 256] = [
 const LENGTH_MIN: usize = 5;
 const LENGTH_MAX: usize = 30;
 
+/// Size of the decoder's window on its input, in bits.
+const WINDOW_BITS: usize = u64::BITS as usize;
+
 /// Codes of one length, which are consecutive numbers.
 #[derive(Clone, Copy)]
 struct CodeRange {
@@ -44,32 +47,34 @@ static CODE: Code = build();
 
 /// Builds the decoding tables of the canonical code from `LENGTHS`.
 const fn build() -> Code {
-    let none = CodeRange {
+    let empty = CodeRange {
         first: 0,
         count: 0,
         offset: 0,
     };
     let mut code = Code {
-        by_length: [none; LENGTH_MAX + 1],
+        by_length: [empty; LENGTH_MAX + 1],
         bytes: [0; 256],
     };
-    let mut next = 0_u32;
+    let mut next_code = 0_u32;
     let mut filled = 0;
     let mut length = 1;
     while length <= LENGTH_MAX {
-        next <<= 1;
+        // The first code of a length is the next unused code of the length before, with a zero appended.
+        next_code <<= 1;
         code.by_length[length] = CodeRange {
-            first: next,
+            first: next_code,
             count: 0,
             offset: filled,
         };
+        // The bytes with this length get consecutive codes. A `const fn` cannot use `for`.
         let mut byte = 0_u8;
         loop {
             if LENGTHS[byte as usize] as usize == length {
                 code.bytes[filled] = byte;
                 code.by_length[length].count += 1;
                 filled += 1;
-                next += 1;
+                next_code += 1;
             }
             if byte == u8::MAX {
                 break;
@@ -86,27 +91,33 @@ pub(super) fn decode(encoded: &[u8], max: usize) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity((encoded.len() * 8 / LENGTH_MIN).min(max));
     // `window` has the next bits of the input, beginning at its highest bit.
     let mut window = 0_u64;
-    let mut bits = 0;
-    let mut rest = encoded.iter();
+    let mut window_bits = 0;
+    let mut input = encoded.iter();
     loop {
-        while bits <= 56 {
-            let Some(byte) = rest.next() else { break };
-            window |= u64::from(*byte) << (56 - bits);
-            bits += 8;
+        while window_bits + 8 <= WINDOW_BITS
+            && let Some(byte) = input.next()
+        {
+            window_bits += 8;
+            window |= u64::from(*byte) << (WINDOW_BITS - window_bits);
         }
         match next_byte(window) {
-            Some((byte, length)) if length <= bits => {
+            Some((byte, length)) if length <= window_bits => {
                 if out.len() == max {
                     return None;
                 }
                 out.push(byte);
                 window <<= length;
-                bits -= length;
+                window_bits -= length;
             }
-            // The end is padded with fewer than eight ones.
-            _ => return (bits < 8 && window == !(u64::MAX >> bits)).then_some(out),
+            _ => break,
         }
     }
+    // The end is padded with fewer than eight ones.
+    if window_bits >= 8 {
+        return None;
+    }
+    let padding = !(u64::MAX >> window_bits);
+    (window == padding).then_some(out)
 }
 
 /// Returns the byte whose code is in the highest bits of `window`, and the length of that code in bits. Returns `None` for
@@ -114,12 +125,12 @@ pub(super) fn decode(encoded: &[u8], max: usize) -> Option<Vec<u8>> {
 fn next_byte(window: u64) -> Option<(u8, usize)> {
     for length in LENGTH_MIN..=LENGTH_MAX {
         let codes = &CODE.by_length[length];
-        let prefix = u32::try_from(window >> (64 - length)).ok()?;
-        if let Some(index) = prefix.checked_sub(codes.first).filter(|p| *p < codes.count) {
-            return Some((
-                CODE.bytes[codes.offset + usize::try_from(index).ok()?],
-                length,
-            ));
+        let prefix = u32::try_from(window >> (WINDOW_BITS - length)).ok()?;
+        if let Some(index) = prefix.checked_sub(codes.first)
+            && index < codes.count
+        {
+            let byte = CODE.bytes[codes.offset + usize::try_from(index).ok()?];
+            return Some((byte, length));
         }
     }
     None

@@ -38,13 +38,14 @@ pub(crate) struct AuthoritySource(Option<Watched<Authorities>>);
 impl AuthoritySource {
     /// Reads the file. Without one, the authorities are those of the system, which are read at their first use.
     pub(crate) fn new(file: Option<&Path>) -> Result<Self, Error> {
-        let watch = |file: &Path| {
-            let file = file.to_owned();
-            Watched::new(vec![file.clone()], move |files| {
-                Authorities::new(files, &file)
-            })
+        let Some(file) = file else {
+            return Ok(Self(None));
         };
-        file.map(watch).transpose().map(Self)
+        let file = file.to_owned();
+        let watched = Watched::new(vec![file.clone()], move |files| {
+            Authorities::new(files, &file)
+        })?;
+        Ok(Self(Some(watched)))
     }
 
     /// Returns the authorities in the file as it is now, or those of the system if there is no file.
@@ -74,11 +75,15 @@ impl Authorities {
     /// Parses the trusted authorities in the file `path` of `files`.
     pub(crate) fn new(files: &Files, path: &Path) -> Result<Self, Error> {
         let certificates = read_authorities(files, path)?;
-        let subjects = || certificates.iter().map(|one| &one.subject);
-        let has_hints = subjects().map(Vec::len).sum::<usize>() <= HINTS_BYTES_MAX;
-        let hints = subjects().filter(|_| has_hints).cloned().map(Into::into);
+        let subjects = || certificates.iter().map(|certificate| &certificate.subject);
+        let hints_bytes: usize = subjects().map(Vec::len).sum();
+        let hints = if hints_bytes <= HINTS_BYTES_MAX {
+            subjects().cloned().map(Into::into).collect()
+        } else {
+            Vec::new()
+        };
         Ok(Self {
-            hints: hints.collect(),
+            hints,
             validity: Some(Validity::of(path, &certificates)),
             certificates,
         })
@@ -92,10 +97,14 @@ impl Authorities {
     /// Returns the earliest expiry, since the Unix epoch, of the leaf and of all unexpired intermediate and trusted
     /// certificates. A verified chain stays valid at least until then.
     pub(crate) fn next_expiry(&self, chain: &Chain<'_>) -> Duration {
-        let issuers = chain.intermediates.iter().chain(&self.certificates);
-        let ends = issuers.map(|issuer| issuer.validity().1);
-        let ends = ends.filter(|end| *end >= chain.now);
-        ends.fold(chain.leaf.validity().1, Duration::min)
+        let (_, mut earliest) = chain.leaf.validity();
+        for issuer in chain.intermediates.iter().chain(&self.certificates) {
+            let (_, not_after) = issuer.validity();
+            if not_after >= chain.now {
+                earliest = earliest.min(not_after);
+            }
+        }
+        earliest
     }
 }
 
@@ -120,8 +129,8 @@ fn read_authorities(files: &Files, path: &Path) -> Result<Vec<Certificate>, Erro
     if certificates.is_empty() {
         return Err(no_certificate(path, &blocks));
     }
-    others
-        .into_iter()
-        .for_each(|block| warn_unused(path, block));
+    for block in others {
+        warn_unused(path, block);
+    }
     Ok(certificates)
 }

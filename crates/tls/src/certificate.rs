@@ -77,7 +77,8 @@ impl Certificate {
         let version = version.filter(|version| (0..=VERSION_3).contains(version));
         let version = version.ok_or("invalid version")?;
         let serial_number = fields.integer(INTEGER).ok_or("malformed serial number")?;
-        if serial_number.first() >= Some(&0x80) {
+        let is_negative = serial_number.first().is_some_and(|first| first & 0x80 != 0);
+        if is_negative {
             return Err("negative serial number".into());
         }
         let algorithm = fields
@@ -85,6 +86,7 @@ impl Certificate {
             .ok_or("malformed signature algorithm identifier")?;
         let signature = Signature::parse(signed, algorithm, parts)?;
         let issuer = fields.whole().ok_or("malformed issuer")?;
+        // This only validates the issuer's name.
         distinguished_name::common_name(issuer)?;
         let mut times = fields.enter(SEQUENCE).ok_or("malformed validity")?;
         let validity = (time::read(&mut times)?, time::read(&mut times)?);
@@ -163,6 +165,7 @@ impl Certificate {
 
 /// Returns the list of extensions from the fields after the public key. Go ignores the fields that a version does not have.
 fn read_extensions(mut fields: Reader<'_>, version: i64) -> Option<Reader<'_>> {
+    // From version 2 on, the unique ids of the issuer and the subject may come first. They are skipped.
     if version > 0 {
         for unique_id in [primitive(1), primitive(2)] {
             fields.optional(unique_id, Reader::default(), Reader::enter)?;

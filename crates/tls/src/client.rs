@@ -66,10 +66,13 @@ impl ClientTls {
         let config = self.0.config().map_err(io::Error::other)?;
         let (config, name) = config.for_host(host.trim_matches(['[', ']']));
         let connect = with_reason(TlsConnector::from(config).connect(name, io));
-        match tokio::time::timeout(HANDSHAKE_TIMEOUT, connect).await {
-            Ok((_, Some(reason))) => Err(io::Error::new(io::ErrorKind::InvalidData, reason.text)),
-            Ok((connected, None)) => connected,
-            Err(_) => Err(timed_out()),
+        let Ok((connected, rejection)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, connect).await
+        else {
+            return Err(timed_out());
+        };
+        match rejection {
+            Some(reason) => Err(io::Error::new(io::ErrorKind::InvalidData, reason.text)),
+            None => connected,
         }
     }
 }
@@ -98,6 +101,7 @@ impl Config {
     }
 }
 
+/// Builds the configuration of a client, which shows its certificate if it has one, and never resumes a session.
 fn build_config(cache: &ConfigCache<Config>, credentials: &Credentials) -> Result<Config, Error> {
     let verifier = cache.verifier(credentials);
     let builder = ClientConfig::builder_with_provider(Arc::clone(&cache.provider))

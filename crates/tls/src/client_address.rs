@@ -54,17 +54,24 @@ pub(crate) async fn verify_address(
     }
     let mut lookups = JoinSet::new();
     lookups.spawn(has_reverse_name(dns.clone(), names.clone(), address));
-    let mut waiting = names.iter().filter(|name| !name.starts_with("*."));
+    // A wildcard can match only through the reverse lookup.
+    let mut unresolved = names.iter().filter(|name| !name.starts_with("*."));
     let mut failure = String::new();
     loop {
-        for name in waiting.by_ref().take(LOOKUPS_MAX - lookups.len()) {
+        let free_slots = LOOKUPS_MAX - lookups.len();
+        for name in unresolved.by_ref().take(free_slots) {
             lookups.spawn(resolves_to(dns.clone(), name.clone(), address));
         }
-        match lookups.join_next().await {
-            Some(Ok(Ok(true))) => return Ok(()),
-            Some(Ok(Err(error))) => failure = format!(" ({error})"),
-            Some(_) => {}
-            None => break,
+        let Some(joined) = lookups.join_next().await else {
+            break;
+        };
+        let Ok(is_match) = joined else {
+            continue;
+        };
+        match is_match {
+            Ok(true) => return Ok(()),
+            Ok(false) => {}
+            Err(error) => failure = format!(" ({error})"),
         }
     }
     let names = go_list(names);

@@ -31,8 +31,11 @@ pub(crate) async fn read_hello<IO: AsyncRead + AsyncWrite + Unpin>(
         kept: &mut kept,
     };
     let result = LazyConfigAcceptor::new(Acceptor::default(), recorder).await;
-    let error = match result.map(|start| StartHandshake::from_parts(start.accepted, start.io.io)) {
+    let error = match result {
         Ok(start) => {
+            // The handshake continues without the recorder.
+            let Recorder { io, .. } = start.io;
+            let start = StartHandshake::from_parts(start.accepted, io);
             server_name.push_str(start.client_hello().server_name().unwrap_or(""));
             return Ok(start);
         }
@@ -43,7 +46,8 @@ pub(crate) async fn read_hello<IO: AsyncRead + AsyncWrite + Unpin>(
         return Err(error);
     }
     let name = find_server_name(&kept).unwrap_or_default();
-    *server_name = String::from_utf8_lossy(name.get(..NAME_BYTES_MAX).unwrap_or(name)).into_owned();
+    let name = name.get(..NAME_BYTES_MAX).unwrap_or(name);
+    *server_name = String::from_utf8_lossy(name).into_owned();
     let text = format!(
         "tls: the server name (SNI) {server_name:?} is not a valid host name; configure the client to send a host name without a port (in HAProxy: sni req.hdr(host),field(1,:))"
     );
@@ -54,35 +58,36 @@ pub(crate) async fn read_hello<IO: AsyncRead + AsyncWrite + Unpin>(
 ///
 /// Source: RFC 8446, sections 4.1.2 and 5.1; RFC 6066, section 3.
 pub(crate) fn find_server_name(bytes: &[u8]) -> Option<&[u8]> {
-    // Type and version of the record come before its length.
-    let (len, record) = bytes.get(3..)?.split_first_chunk()?;
-    let record = record
-        .get(..u16::from_be_bytes(*len).into())
-        .unwrap_or(record);
-    // Type, length, version and random number of the message come before the session id, the suites and the compressions.
-    let mut rest = record.get(4 + 2 + 32..)?;
-    for len_bytes in [1, 2, 1] {
-        rest = split_vector(rest, len_bytes)?.1;
-    }
-    let mut extensions = rest.get(2..)?;
+    const SERVER_NAME_EXTENSION: [u8; 2] = [0, 0];
+    // Type and version of the record come before its length. The record may be truncated.
+    let (record_len, record) = bytes.get(3..)?.split_first_chunk()?;
+    let record_len = usize::from(u16::from_be_bytes(*record_len));
+    let record = record.get(..record_len).unwrap_or(record);
+    // The message begins with its type and length (4 bytes), its version (2) and a random number (32).
+    let rest = record.get(4 + 2 + 32..)?;
+    let (_session_id, rest) = split_vector(rest, 1)?;
+    let (_cipher_suites, rest) = split_vector(rest, 2)?;
+    let (_compression_methods, rest) = split_vector(rest, 1)?;
+    let (_extensions_len, mut extensions) = rest.split_at_checked(2)?;
     loop {
         let (kind, rest) = extensions.split_first_chunk()?;
         let (data, rest) = split_vector(rest, 2)?;
-        if *kind == [0, 0] {
+        if *kind == SERVER_NAME_EXTENSION {
             // The length of the list and the type of the name come first.
-            return Some(split_vector(data.get(3..)?, 2)?.0);
+            let (name, _) = split_vector(data.get(3..)?, 2)?;
+            return Some(name);
         }
         extensions = rest;
     }
 }
 
-/// Splits off a vector that begins with its length, and returns its contents and the rest.
+/// Splits off a vector that begins with its length in `len_bytes` big-endian bytes, and returns its contents and the rest.
 fn split_vector(bytes: &[u8], len_bytes: usize) -> Option<(&[u8], &[u8])> {
-    let (len, rest) = bytes.split_at_checked(len_bytes)?;
-    rest.split_at_checked(
-        len.iter()
-            .fold(0, |len, byte| len << 8 | usize::from(*byte)),
-    )
+    let (encoded_len, rest) = bytes.split_at_checked(len_bytes)?;
+    let len = encoded_len
+        .iter()
+        .fold(0, |len, byte| len << 8 | usize::from(*byte));
+    rest.split_at_checked(len)
 }
 
 /// A connection that keeps a copy of the first bytes that are read.

@@ -24,18 +24,16 @@ pub(crate) fn verify_host(certificate: &Certificate, host: &str) -> Result<(), S
         Some(_) => names.addresses().iter().map(IpAddr::to_string).collect(),
         None => names.dns_names.clone(),
     };
-    let is_legacy = !has_extension && matches(&certificate.common_name, host);
-    Err(match (names.len(), address) {
-        _ if is_legacy => {
-            "x509: certificate relies on legacy Common Name field, use SANs instead".to_owned()
-        }
-        (0, Some(_)) => format!(
+    if !has_extension && matches(&certificate.common_name, host) {
+        let text = "x509: certificate relies on legacy Common Name field, use SANs instead";
+        return Err(text.to_owned());
+    }
+    Err(match names.len() {
+        0 if address.is_some() => format!(
             "x509: cannot validate certificate for {host} because it doesn't contain any IP SANs"
         ),
-        (0, None) => {
-            format!("x509: certificate is not valid for any names, but wanted to match {host}")
-        }
-        (count @ LISTED_NAMES_MAX.., _) => {
+        0 => format!("x509: certificate is not valid for any names, but wanted to match {host}"),
+        count @ LISTED_NAMES_MAX.. => {
             format!("x509: certificate is valid for {count} names, but none matched {host}")
         }
         _ => format!(
@@ -49,16 +47,16 @@ pub(crate) fn verify_host(certificate: &Certificate, host: &str) -> Result<(), S
 /// them is no regular host name, they must be equal.
 fn matches(pattern: &str, host: &str) -> bool {
     let name = host.strip_suffix('.').unwrap_or(host);
-    let domain = pattern.strip_prefix("*.");
-    if !is_host_name(name) || !is_host_name(domain.unwrap_or(pattern)) {
+    let wildcard_domain = pattern.strip_prefix("*.");
+    let are_regular = is_host_name(name) && is_host_name(wildcard_domain.unwrap_or(pattern));
+    if !are_regular {
         return !matches!(host, "" | ".") && pattern.eq_ignore_ascii_case(host);
     }
-    match domain {
-        Some(domain) => name
-            .split_once('.')
-            .is_some_and(|(_, rest)| domain.eq_ignore_ascii_case(rest)),
-        None => pattern.eq_ignore_ascii_case(name),
-    }
+    let Some(domain) = wildcard_domain else {
+        return pattern.eq_ignore_ascii_case(name);
+    };
+    name.split_once('.')
+        .is_some_and(|(_first_label, parent)| domain.eq_ignore_ascii_case(parent))
 }
 
 /// Returns true if all labels consist of letters, digits, `_` and `-`, and do not begin with `-`.

@@ -28,30 +28,30 @@ impl Identity {
     pub(crate) fn new(files: &Files, cert_file: &Path, key_file: &Path) -> Result<Self, Error> {
         let key = private_key(files, key_file)?;
         let blocks = certificate_blocks(files, cert_file)?;
-        let mut rest = Vec::new();
+        let mut certificates = Vec::new();
         let mut rejected = Vec::new();
         for block in blocks {
             match Certificate::parse(&block.der) {
-                Ok(certificate) => rest.push(certificate),
+                Ok(certificate) => certificates.push(certificate),
                 Err(error) => rejected.push((malformed(cert_file, &block, &error), block.der)),
             }
         }
-        let public = key
+        let public_key = key
             .public_key()
             .and_then(|info| PublicKey::parse(&info).ok());
-        let public = public.ok_or_else(|| {
-            Error::of_file(
-                key_file,
-                format!("tls: unknown public key algorithm; {KEY_REMEDY}"),
-            )
-        })?;
-        let leaf = rest.iter().position(|one| one.key.bits == public.bits);
-        // As in Go, an issuer that only Go's rules reject is sent all the same, since other clients may accept it.
-        if let Some((error, _)) = rejected
+        let Some(public_key) = public_key else {
+            let reason = format!("tls: unknown public key algorithm; {KEY_REMEDY}");
+            return Err(Error::of_file(key_file, reason));
+        };
+        let leaf = certificates
             .iter()
-            .find(|(_, der)| leaf.is_none() || !is_whole(der))
-        {
-            return Err(error.clone());
+            .position(|certificate| certificate.key.bits == public_key.bits);
+        // A rejected certificate is an error if it may be the leaf, or is not even well-formed. As in Go, an issuer that only Go's
+        // rules reject is sent all the same, since other clients may accept it.
+        for (error, der) in &rejected {
+            if leaf.is_none() || !is_whole(der) {
+                return Err(error.clone());
+            }
         }
         let Some(leaf) = leaf else {
             let reason = format!(
@@ -60,13 +60,16 @@ impl Identity {
             );
             return Err(Error::of_file(cert_file, reason));
         };
-        rest[leaf]
+        certificates[leaf]
             .key
             .check_for_handshake()
             .map_err(|reason| Error::of_file(cert_file, reason))?;
-        let chain = sorted_chain(rest, leaf);
+        let chain = sorted_chain(certificates, leaf);
         let validity = Validity::of(cert_file, &chain);
-        let mut chain: Vec<_> = chain.into_iter().map(|one| one.der.into()).collect();
+        let mut chain: Vec<_> = chain
+            .into_iter()
+            .map(|certificate| certificate.der.into())
+            .collect();
         for (error, der) in rejected {
             tracing::warn!(error = %error, "etcd members and Go clients will reject this chain");
             chain.push(der.into());
@@ -90,14 +93,15 @@ impl Identity {
 fn certificate_blocks(files: &Files, path: &Path) -> Result<Vec<Block>, Error> {
     let blocks = files.blocks(path)?.into_iter();
     let (certificates, others): (Vec<_>, Vec<_>) =
-        blocks.partition(|one| one.label == "CERTIFICATE");
+        blocks.partition(|block| block.label == "CERTIFICATE");
     if certificates.is_empty() {
         return Err(no_certificate(path, &others));
     }
-    let unused = others
-        .iter()
-        .filter(|one| !one.is_private_key() && !one.is_parameters());
-    unused.for_each(|block| warn_unused(path, block));
+    for block in &others {
+        if !block.is_private_key() && !block.is_parameters() {
+            warn_unused(path, block);
+        }
+    }
     Ok(certificates)
 }
 
@@ -111,15 +115,18 @@ fn is_whole(der: &[u8]) -> bool {
 }
 
 /// Orders certificates as a chain: the one at the index `leaf`, then each issuer in turn, then the unrelated ones.
-fn sorted_chain(mut rest: Vec<Certificate>, leaf: usize) -> Vec<Certificate> {
-    let mut chain = vec![rest.remove(leaf)];
+fn sorted_chain(mut unplaced: Vec<Certificate>, leaf: usize) -> Vec<Certificate> {
+    let mut chain = vec![unplaced.remove(leaf)];
     while let Some(last) = chain.last() {
-        let Some(issuer) = rest.iter().position(|one| last.names_issuer(one)) else {
+        let Some(issuer) = unplaced
+            .iter()
+            .position(|candidate| last.names_issuer(candidate))
+        else {
             break;
         };
-        chain.push(rest.remove(issuer));
+        chain.push(unplaced.remove(issuer));
     }
-    chain.extend(rest);
+    chain.extend(unplaced);
     chain
 }
 
@@ -143,18 +150,21 @@ fn private_key(files: &Files, path: &Path) -> Result<Arc<dyn SigningKey>, Error>
     if block.is_encrypted {
         return fail("the private key is encrypted; decrypt it (openssl pkey -in FILE -out NEW)");
     }
-    let unused = blocks.iter().filter(|one| !std::ptr::eq(*one, block));
-    let unused = unused.filter(|one| !one.is_certificate() && !one.is_parameters());
-    unused.for_each(|block| warn_unused(path, block));
-    let key = PrivateKeyDer::try_from(block.der.as_slice()).ok();
-    key.and_then(|der| any_supported_type(&der).ok())
-        .ok_or_else(|| {
-            let fault = rsa_fault(&block.der);
-            let fault = fault.unwrap_or_else(|| {
-                format!("it is damaged or of an unsupported type; {KEY_REMEDY}")
-            });
-            Error::of_file(path, format!("tls: failed to parse private key: {fault}"))
-        })
+    for other in &blocks {
+        let is_expected =
+            std::ptr::eq(other, block) || other.is_certificate() || other.is_parameters();
+        if !is_expected {
+            warn_unused(path, other);
+        }
+    }
+    if let Ok(der) = PrivateKeyDer::try_from(block.der.as_slice())
+        && let Ok(key) = any_supported_type(&der)
+    {
+        return Ok(key);
+    }
+    let fault = rsa_fault(&block.der)
+        .unwrap_or_else(|| format!("it is damaged or of an unsupported type; {KEY_REMEDY}"));
+    fail(&format!("tls: failed to parse private key: {fault}"))
 }
 
 /// Returns the reason with a remedy if `der` is a private RSA key in PKCS#1 or PKCS#8 that `aws-lc-rs` does not support.
@@ -163,16 +173,19 @@ fn private_key(files: &Files, path: &Path) -> Result<Arc<dyn SigningKey>, Error>
 fn rsa_fault(der: &[u8]) -> Option<String> {
     let mut fields = Reader(der).enter(SEQUENCE)?;
     let mut version = fields.i64(INTEGER)?;
+    // PKCS#8 has an algorithm here, and wraps the key of PKCS#1.
     if fields.is_at(SEQUENCE) {
         fields.algorithm()?;
         fields = fields.enter(OCTET_STRING)?.enter(SEQUENCE)?;
         version = fields.i64(INTEGER)?;
     }
-    let bits = bit_len(fields.positive()?);
+    let modulus = fields.positive()?;
+    let bits = bit_len(modulus);
     if !RSA_BITS.contains(&bits) {
         return Some(format!("the RSA key has {bits} bits; {KEY_REMEDY}"));
     }
+    let is_multi_prime = version == 1;
     let reason =
         "the RSA key has more than two primes; reissue the certificate with a two-prime key";
-    (version == 1).then(|| reason.to_owned())
+    is_multi_prime.then(|| reason.to_owned())
 }

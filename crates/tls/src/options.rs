@@ -90,11 +90,11 @@ impl TlsOptions {
 
     /// Returns the certificate and key files for outgoing connections: the client pair if it is set, or else the server pair.
     pub(crate) fn outgoing_pair(&self) -> Option<(&PathBuf, &PathBuf)> {
-        let own = self
+        let client_pair = self
             .client_cert_file
             .as_ref()
             .zip(self.client_key_file.as_ref());
-        own.or_else(|| self.cert_file.as_ref().zip(self.key_file.as_ref()))
+        client_pair.or_else(|| self.cert_file.as_ref().zip(self.key_file.as_ref()))
     }
 
     /// Returns the accepted versions of TLS, the newest first. Fails if the minimum is above the maximum.

@@ -43,15 +43,17 @@ pub fn check_own_certificate(options: &TlsOptions, host: &str) -> Result<(), Err
     if let Some((cert_file, key_file)) = options.outgoing_pair()
         && options.demands_client_certificate()
     {
-        let revocations = options.crl_file.as_deref().map(Revocations::watch);
-        verifier.revocations = revocations.transpose()?.map(|file| file.last());
+        if let Some(crl_file) = &options.crl_file {
+            verifier.revocations = Some(Revocations::watch(crl_file)?.last());
+        }
         results.push(check_files(&verifier, cert_file, key_file, None));
     }
-    // An unknown authority must not hide a fault that every other member would find.
+    // An unknown authority must not hide a fault that every other member would find, so any other error comes first.
     let errors = results.into_iter().filter_map(Result::err);
-    errors
-        .min_by_key(Error::is_unknown_authority)
-        .map_or(Ok(()), Err)
+    match errors.min_by_key(Error::is_unknown_authority) {
+        Some(error) => Err(error),
+        None => Ok(()),
+    }
 }
 
 /// Returns the common name of the certificate that belongs to the key; empty if it has none.
@@ -76,16 +78,18 @@ fn check_files(
     let Err(failure) = checked else {
         return Ok(());
     };
-    // The signature of a self-signed certificate is never verified.
-    let issued = chain.first().filter(|leaf| !leaf.names_issuer(leaf));
-    Err(match issued.and_then(Certificate::insecure_algorithm) {
-        Some(name) if failure.is_unknown_authority => {
-            let reason = format!("x509: cannot verify signature: insecure algorithm {name}");
-            Error::of_file(cert_file, reason)
-        }
-        _ => Error::of_file(cert_file, failure.text)
-            .with_unknown_authority(failure.is_unknown_authority),
-    })
+    // No authority would accept an insecure algorithm, so that is reported instead of an unknown authority. The signature of a
+    // self-signed certificate is never verified.
+    if failure.is_unknown_authority
+        && let Some(leaf) = chain.first()
+        && !leaf.names_issuer(leaf)
+        && let Some(name) = leaf.insecure_algorithm()
+    {
+        let reason = format!("x509: cannot verify signature: insecure algorithm {name}");
+        return Err(Error::of_file(cert_file, reason));
+    }
+    let error = Error::of_file(cert_file, failure.text);
+    Err(error.with_unknown_authority(failure.is_unknown_authority))
 }
 
 /// Returns the chain that a handshake would send. It is never empty.

@@ -45,6 +45,7 @@ impl ChainError {
         }
     }
 
+    /// Converts the error of a signature check against `issuer`.
     fn of_signature(error: SignatureError, issuer: &Certificate) -> Self {
         let name = &issuer.common_name;
         let hint = |reason: &str| {
@@ -76,7 +77,10 @@ pub(crate) fn verify(chain: &Chain<'_>, trusted: &[Certificate]) -> Result<(), C
         name_verdicts: Vec::new(),
         checks_left: SIGNATURE_CHECKS_MAX,
     };
-    if trusted.iter().any(|one| one.der == chain.leaf.der) {
+    if trusted
+        .iter()
+        .any(|authority| authority.der == chain.leaf.der)
+    {
         return search.check_path();
     }
     search.extend(chain.leaf)
@@ -107,7 +111,11 @@ impl<'a> PathSearch<'a> {
                 );
             };
             self.checks_left = checks_left;
-            if self.path.iter().any(|one| one.has_same_holder(issuer)) {
+            let is_loop = self
+                .path
+                .iter()
+                .any(|on_path| on_path.has_same_holder(issuer));
+            if is_loop {
                 continue;
             }
             match self.try_issuer(child, issuer, is_trusted) {
@@ -132,11 +140,10 @@ impl<'a> PathSearch<'a> {
         if !issuer.may_issue(is_trusted) {
             return invalid("certificate is not authorized to sign other certificates");
         }
+        // The leaf does not count.
         let intermediates = self.path.len() as u64 - 1;
-        if issuer
-            .extensions
-            .intermediates_max
-            .is_some_and(|limit| intermediates > limit)
+        if let Some(limit) = issuer.extensions.intermediates_max
+            && intermediates > limit
         {
             return invalid("too many intermediates for path length constraint");
         }
@@ -156,34 +163,35 @@ impl<'a> PathSearch<'a> {
         if !has_valid_policies(&self.path) {
             return invalid("no valid chains built: candidate chains with invalid policies");
         }
-        if !self
-            .path
-            .iter()
-            .all(|one| one.extensions.allows(self.chain.usage))
-        {
+        let allows_usage =
+            |certificate: &&Certificate| certificate.extensions.allows(self.chain.usage);
+        if !self.path.iter().all(allows_usage) {
             return invalid("certificate specifies an incompatible key usage");
         }
-        for (index, issuer) in self.path.iter().enumerate().skip(self.name_verdicts.len()) {
-            let mut below = self.path.iter().take(index);
-            let verdict = match &issuer.extensions.name_constraints {
-                Some(constraints) => {
-                    below.try_for_each(|one| constraints.check(&one.extensions.names))
-                }
-                None => Ok(()),
-            };
+        // The verdicts for the beginning of the path may be known from an earlier one.
+        for index in self.name_verdicts.len()..self.path.len() {
+            let verdict = check_names(self.path[index], &self.path[..index]);
             self.name_verdicts.push(verdict);
         }
-        match self
-            .name_verdicts
-            .iter()
-            .find_map(|verdict| verdict.as_ref().err())
-        {
-            Some(reason) => invalid(&format!(
-                "a root or intermediate certificate is not authorized to sign for this name: {reason}"
-            )),
-            None => Ok(()),
+        for verdict in &self.name_verdicts {
+            if let Err(reason) = verdict {
+                return invalid(&format!(
+                    "a root or intermediate certificate is not authorized to sign for this name: {reason}"
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Checks the names of the certificates `below` an issuer against its name constraints, if it has any.
+fn check_names(issuer: &Certificate, below: &[&Certificate]) -> Result<(), String> {
+    if let Some(constraints) = &issuer.extensions.name_constraints {
+        for certificate in below {
+            constraints.check(&certificate.extensions.names)?;
         }
     }
+    Ok(())
 }
 
 /// Returns the different certificates of `pool` that have the name of the issuer of `child`. Those with the key id that it names
@@ -193,12 +201,19 @@ fn candidates<'a>(
     pool: &'a [Certificate],
 ) -> impl Iterator<Item = &'a Certificate> + use<'a> {
     let mut seen = BTreeSet::new();
-    let named = pool.iter().filter(|one| child.names_issuer(one));
-    let mut candidates: Vec<_> = named.filter(|one| seen.insert(&one.der)).collect();
-    let wanted = &child.extensions.authority_key_id;
-    candidates.sort_by_key(|one| {
-        let id = &one.extensions.subject_key_id;
-        (id != wanted, !id.is_empty() && !wanted.is_empty())
+    let mut candidates = Vec::new();
+    for certificate in pool {
+        if child.names_issuer(certificate) && seen.insert(&certificate.der) {
+            candidates.push(certificate);
+        }
+    }
+    let wanted_id = &child.extensions.authority_key_id;
+    candidates.sort_by_key(|candidate| {
+        let id = &candidate.extensions.subject_key_id;
+        let differs = id != wanted_id;
+        let are_both_known = !id.is_empty() && !wanted_id.is_empty();
+        // Among those that differ, a missing id comes before a conflicting one.
+        (differs, are_both_known)
     });
     candidates.into_iter()
 }
@@ -208,7 +223,8 @@ fn check_certificate(certificate: &Certificate, now: Duration) -> Result<(), Cha
     if certificate.extensions.has_unhandled_critical {
         return invalid("unhandled critical extension");
     }
-    certificate
-        .invalidity(now)
-        .map_or(Ok(()), |dates| Err(ChainError::Expired(dates)))
+    match certificate.invalidity(now) {
+        Some(dates) => Err(ChainError::Expired(dates)),
+        None => Ok(()),
+    }
 }

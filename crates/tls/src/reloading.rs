@@ -94,11 +94,11 @@ impl<T> Watched<T> {
             .map(|path| path.to_string_lossy())
             .collect();
         let files = names.join(", ");
-        match contents
-            .as_ref()
-            .map_err(Clone::clone)
-            .and_then(&self.parse)
-        {
+        let parsed = match &contents {
+            Ok(contents) => (self.parse)(contents),
+            Err(error) => Err(error.clone()),
+        };
+        match parsed {
             Ok(value) => {
                 state.value = Arc::new(value);
                 tracing::info!(files, "reloaded changed files");

@@ -57,10 +57,11 @@ impl Revocations {
         if !self.0.contains(serial) {
             return Ok(());
         }
-        let hex = serial.iter().fold(String::new(), |mut hex, byte| {
+        let mut hex = String::new();
+        for byte in serial {
+            // Writing to a string cannot fail.
             let _ = write!(hex, "{byte:02x}");
-            hex
-        });
+        }
         Err(format!("transport: certificate serial {hex} revoked"))
     }
 }
@@ -85,16 +86,25 @@ fn read_serials(input: &mut Reader<'_>) -> Option<Vec<Vec<u8>>> {
     let is_time = |tag: u8| matches!(tag, UTC_TIME | GENERALIZED_TIME);
     let mut parts = input.enter(SEQUENCE)?;
     let fields = parts.enter(SEQUENCE)?.all(Reader::any)?;
+    // The signature and its algorithm are only checked for their form.
     parts.algorithm()?;
-    parts.bits().filter(|_| parts.is_empty())?;
-    let time = fields.iter().position(|(tag, _)| is_time(*tag))?;
-    match fields.iter().skip(time).find(|(tag, _)| !is_time(*tag)) {
-        Some((SEQUENCE, entries)) => Reader(entries).all(|entries| {
-            let serial = entries.enter(SEQUENCE)?.read(INTEGER)?;
-            Some(without_leading_zeros(serial).to_vec())
-        }),
-        _ => Some(Vec::new()),
+    parts.bits()?;
+    if !parts.is_empty() {
+        return None;
     }
+    let first_time = fields.iter().position(|(tag, _)| is_time(*tag))?;
+    let after_times = fields
+        .iter()
+        .skip(first_time)
+        .find(|(tag, _)| !is_time(*tag));
+    let Some((SEQUENCE, entries)) = after_times else {
+        // A list without revoked certificates omits the sequence.
+        return Some(Vec::new());
+    };
+    Reader(entries).all(|entries| {
+        let serial = entries.enter(SEQUENCE)?.read(INTEGER)?;
+        Some(without_leading_zeros(serial).to_vec())
+    })
 }
 
 fn without_leading_zeros(number: &[u8]) -> &[u8] {

@@ -92,12 +92,18 @@ impl<C> ConfigCache<C> {
 
     /// Reloads changed files, and returns the validity period of each certificate file.
     pub(crate) fn refresh(&self) -> Vec<Validity> {
-        drop(self.revocations.as_ref().map(Watched::current));
-        let own = self.identity.as_ref();
-        let own = own.map(|identity| identity.current().validity.clone());
-        let trusted = self.authorities.as_ref();
-        let trusted = trusted.and_then(AuthoritySource::validity);
-        own.into_iter().chain(trusted).collect()
+        if let Some(revocations) = &self.revocations {
+            // The call reloads a changed file. Revocation lists have no period to report.
+            revocations.current();
+        }
+        let mut periods = Vec::new();
+        if let Some(identity) = &self.identity {
+            periods.push(identity.current().validity.clone());
+        }
+        if let Some(authorities) = &self.authorities {
+            periods.extend(authorities.validity());
+        }
+        periods
     }
 
     /// Returns the verifier for the certificates of the other side.

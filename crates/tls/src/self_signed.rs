@@ -48,8 +48,8 @@ pub fn self_signed(dir: &Path, hosts: &[String], years: u64) -> Result<(PathBuf,
         }
     }
     let not_before = since_epoch(now);
-    let not_after =
-        not_before + YEAR * u32::try_from(years).map_or(YEARS_MAX, |y| y.min(YEARS_MAX));
+    let years = u32::try_from(years).unwrap_or(u32::MAX).min(YEARS_MAX);
+    let not_after = not_before + YEAR * years;
     tracing::warn!(
         "certificate-validity-bound-not-after" = date_text(not_after),
         "automatically generate certificates"

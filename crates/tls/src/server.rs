@@ -96,6 +96,7 @@ impl ServerTls {
                 .map(Revocations::watch)
                 .transpose()?;
         }
+        // Building the configuration now reports its errors at the start.
         cache.config()?;
         Ok(Self {
             cache: Arc::new(cache),
@@ -148,19 +149,21 @@ impl ServerTls {
             let start = read_hello(io, &mut server_name).await?;
             let configs = self.cache.config().map_err(io::Error::other)?;
             let config = configs.for_client(&start.client_hello());
-            match with_reason(with_tickets(start.into_stream(config))).await {
-                (_, Some(reason)) => Err(Rejection::from(reason)),
-                (stream, None) => Ok(stream?),
+            let (stream, rejection) = with_reason(with_tickets(start.into_stream(config))).await;
+            match rejection {
+                Some(reason) => Err(Rejection::from(reason)),
+                None => Ok(stream?),
             }
         };
-        let accepted = match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
+        let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await;
+        let accepted = match handshake.unwrap_or_else(|_| Err(timed_out().into())) {
             // Lookups have the time limits of the resolver.
-            Ok(Ok(stream)) => {
-                let checked = self.check_client(stream.get_ref().1, address).await;
+            Ok(stream) => {
+                let (_, connection) = stream.get_ref();
+                let checked = self.check_client(connection, address).await;
                 checked.map(|()| stream).map_err(Rejection::from)
             }
-            Ok(Err(rejection)) => Err(rejection),
-            Err(_) => Err(timed_out().into()),
+            Err(rejection) => Err(rejection),
         };
         accepted.map_err(|rejection| Rejection {
             server_name,
@@ -175,9 +178,13 @@ impl ServerTls {
         connection: &ServerConnection,
         address: Option<IpAddr>,
     ) -> Result<(), Reason> {
-        let address = address.filter(|_| self.cache.options.verifies_client_address);
-        let Some((address, leaf)) = address.and_then(|address| Some((address, leaf(connection)?)))
-        else {
+        if !self.cache.options.verifies_client_address {
+            return Ok(());
+        }
+        let Some(address) = address else {
+            return Ok(());
+        };
+        let Some(leaf) = leaf(connection) else {
             return Ok(());
         };
         let checked = verify_address(&self.lookups, &leaf, address.to_canonical()).await;

@@ -56,14 +56,16 @@ impl ProducesTickets for ExpiringTickets {
         self.0.encrypt(&[&expiry_s.to_be_bytes(), session].concat())
     }
 
+    /// Returns the session in a ticket, unless it has expired. The next ticket of the resumed session keeps the expiry.
     fn decrypt(&self, ticket: &[u8]) -> Option<Vec<u8>> {
         let plain = self.0.decrypt(ticket)?;
         let (expiry_s, session) = plain.split_first_chunk()?;
         let expiry = Duration::from_secs(u64::from_be_bytes(*expiry_s));
-        (since_epoch(SystemTime::now()) < expiry).then(|| {
-            end_tickets_at(expiry);
-            session.to_vec()
-        })
+        if since_epoch(SystemTime::now()) >= expiry {
+            return None;
+        }
+        end_tickets_at(expiry);
+        Some(session.to_vec())
     }
 }
 

@@ -36,13 +36,15 @@ impl ChainKey {
         intermediates: &[CertificateDer<'_>],
         server_name: Option<&str>,
     ) -> Self {
-        let certificates = std::iter::once(leaf)
-            .chain(intermediates)
-            .map(|der| &der[..]);
         let mut key = Vec::new();
-        for part in std::iter::once(server_name.unwrap_or("").as_bytes()).chain(certificates) {
+        let mut append = |part: &[u8]| {
             key.extend_from_slice(&(part.len() as u64).to_be_bytes());
             key.extend_from_slice(part);
+        };
+        append(server_name.unwrap_or("").as_bytes());
+        append(leaf);
+        for intermediate in intermediates {
+            append(intermediate);
         }
         Self(key.into())
     }

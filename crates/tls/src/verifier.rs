@@ -57,6 +57,38 @@ impl From<String> for Failure {
     }
 }
 
+impl Failure {
+    /// Converts the error of a path search. As in Go, only a client gets an alert that names the reason.
+    fn of_chain(reason: &ChainError, usage: Usage) -> Self {
+        let error = match reason {
+            _ if usage == Usage::Server => BAD_CERTIFICATE,
+            ChainError::UnknownAuthority(_) | ChainError::RejectedSignature(_) => {
+                CertificateError::UnknownIssuer
+            }
+            ChainError::Expired(_) => CertificateError::Expired,
+            ChainError::Invalid(_) => BAD_CERTIFICATE,
+        };
+        Self {
+            error,
+            text: verification_failed(reason.text()),
+            is_unknown_authority: matches!(reason, ChainError::UnknownAuthority(_)),
+        }
+    }
+
+    /// Stores the reason for [`with_reason`], and returns the error for `rustls`. `certificate` is the leaf, unless the chain is
+    /// malformed.
+    fn report(self, certificate: Option<Certificate>) -> rustls::Error {
+        let Self { error, text, .. } = self;
+        // This fails only outside of `with_reason`, where nobody reads the reason.
+        let _ = REASON.try_with(|reason| reason.set(Some(Reason { text, certificate })));
+        error.into()
+    }
+}
+
+fn verification_failed(reason: String) -> String {
+    format!("tls: failed to verify certificate: {reason}")
+}
+
 /// Runs a handshake. Also returns the reason if the certificate of the other side was rejected.
 ///
 /// # Cancel safety
@@ -110,24 +142,18 @@ impl Verifier {
         }
         let parsed = std::iter::once(leaf).chain(intermediates);
         let parsed: Result<Vec<_>, _> = parsed.map(|der| Certificate::parse(der)).collect();
-        let (certificate, Failure { error, text, .. }) = match parsed {
-            Ok(chain) => match self.check(&chain, server_name, now) {
-                Ok(None) => return Ok(()),
-                Ok(Some(expiry)) => {
-                    end_tickets_at(expiry);
-                    self.verified.insert(key, now..expiry);
-                    return Ok(());
-                }
-                Err(failure) => (chain.into_iter().next(), failure),
-            },
-            Err(error) => {
-                let text = format!("tls: failed to parse certificate: {error}");
-                (None, text.into())
-            }
+        let chain = parsed.map_err(|error| {
+            Failure::from(format!("tls: failed to parse certificate: {error}")).report(None)
+        })?;
+        let expiry = match self.check(&chain, server_name, now) {
+            Ok(expiry) => expiry,
+            Err(failure) => return Err(failure.report(chain.into_iter().next())),
         };
-        // This fails only outside of `with_reason`, where nobody reads the reason.
-        let _ = REASON.try_with(|reason| reason.set(Some(Reason { text, certificate })));
-        Err(error.into())
+        if let Some(expiry) = expiry {
+            end_tickets_at(expiry);
+            self.verified.insert(key, now..expiry);
+        }
+        Ok(())
     }
 
     /// Checks a chain against the authorities, the allowed names and the revocations.
@@ -141,9 +167,11 @@ impl Verifier {
         server_name: Option<&str>,
         now: Duration,
     ) -> Result<Option<Duration>, Failure> {
-        let failed = |reason: String| format!("tls: failed to verify certificate: {reason}");
         let (leaf, intermediates) = chain.split_first().expect("a chain begins with its leaf");
-        if chain.iter().any(|one| one.key.is_too_large()) {
+        if chain
+            .iter()
+            .any(|certificate| certificate.key.is_too_large())
+        {
             let text = "tls: certificate contains an RSA key larger than 8192 bits";
             return Err(text.to_owned().into());
         }
@@ -151,28 +179,21 @@ impl Verifier {
         let mut expiry = None;
         if let Some(authorities) = &self.authorities {
             if let Some(name) = server_name {
-                verify_host(leaf, name).map_err(failed)?;
+                verify_host(leaf, name).map_err(verification_failed)?;
             }
+            let usage = match server_name {
+                Some(_) => Usage::Server,
+                None => Usage::Client,
+            };
             let chain = Chain {
                 leaf,
                 intermediates,
-                usage: server_name.map_or(Usage::Client, |_| Usage::Server),
+                usage,
                 now,
             };
-            authorities.verify(&chain).map_err(|reason| {
-                let error = match (&reason, server_name) {
-                    (ChainError::UnknownAuthority(_) | ChainError::RejectedSignature(_), None) => {
-                        CertificateError::UnknownIssuer
-                    }
-                    (ChainError::Expired(_), None) => CertificateError::Expired,
-                    _ => BAD_CERTIFICATE,
-                };
-                Failure {
-                    error,
-                    text: failed(reason.text()),
-                    is_unknown_authority: matches!(reason, ChainError::UnknownAuthority(_)),
-                }
-            })?;
+            authorities
+                .verify(&chain)
+                .map_err(|reason| Failure::of_chain(&reason, usage))?;
             expiry = Some(authorities.next_expiry(&chain));
         }
         if !self.is_allowed(leaf) {
@@ -180,7 +201,9 @@ impl Verifier {
             return Err(text.to_owned().into());
         }
         if let Some(revocations) = &self.revocations {
-            chain.iter().try_for_each(|one| revocations.check(one))?;
+            for certificate in chain {
+                revocations.check(certificate)?;
+            }
         }
         Ok(expiry)
     }
@@ -212,14 +235,20 @@ impl Verifier {
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
         let key = public_key(certificate)?;
         let key = RawPublicKeyEntity::try_from(&key).map_err(|_| BAD_CERTIFICATE)?;
-        let schemes = self.algorithms.mapping.iter();
-        let schemes = schemes.filter(|(scheme, _)| *scheme == signed.scheme);
-        let is_valid = schemes.flat_map(|(_, all)| *all).any(|algorithm| {
-            key.verify_signature(*algorithm, message, signed.signature())
-                .is_ok()
-        });
-        let valid = is_valid.then(HandshakeSignatureValid::assertion);
-        valid.ok_or_else(|| CertificateError::BadSignature.into())
+        for (scheme, algorithms) in self.algorithms.mapping {
+            if *scheme != signed.scheme {
+                continue;
+            }
+            for algorithm in *algorithms {
+                if key
+                    .verify_signature(*algorithm, message, signed.signature())
+                    .is_ok()
+                {
+                    return Ok(HandshakeSignatureValid::assertion());
+                }
+            }
+        }
+        Err(CertificateError::BadSignature.into())
     }
 
     fn verify_tls13(

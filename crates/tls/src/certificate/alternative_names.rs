@@ -27,6 +27,7 @@ pub(crate) struct AlternativeNames {
 }
 
 impl AlternativeNames {
+    /// Parses the value of the extension. Names of other kinds are ignored.
     pub(super) fn parse(mut value: Reader<'_>) -> Result<Self, Malformed> {
         let mut names = Self {
             der: Some(value.0.to_vec()),
@@ -41,12 +42,19 @@ impl AlternativeNames {
             match tag {
                 EMAIL => names.emails.push(text("rfc822Name")?),
                 DNS => names.dns_names.push(text("dNSName")?),
-                URI => names
-                    .uris
-                    .push(parse_uri(&text("uniformResourceIdentifier")?)?),
-                ADDRESS => names.raw_addresses.push(address_of(bytes).ok_or_else(|| {
-                    Malformed(format!("cannot parse IP address of length {}", bytes.len()))
-                })?),
+                URI => {
+                    let uri = text("uniformResourceIdentifier")?;
+                    names.uris.push(parse_uri(&uri)?);
+                }
+                ADDRESS => {
+                    let Some(address) = address_of(bytes) else {
+                        let len = bytes.len();
+                        return Err(Malformed(format!(
+                            "cannot parse IP address of length {len}"
+                        )));
+                    };
+                    names.raw_addresses.push(address);
+                }
                 _ => {}
             }
         }
@@ -88,6 +96,7 @@ pub(super) fn is_domain(text: &str) -> bool {
         || (text.bytes().all(|byte| byte.is_ascii_graphic()) && !text.split('.').any(str::is_empty))
 }
 
+/// Parses a URI whose host must be empty or a valid domain.
 fn parse_uri(text: &str) -> Result<Url, Malformed> {
     let reason = match Url::parse(text) {
         Ok(uri) if is_domain(uri.host()) => return Ok(uri),

@@ -33,6 +33,7 @@ pub(super) fn common_name(der: &[u8]) -> Result<String, Malformed> {
 /// Type of an attribute, with the tag and the contents of its value.
 type Attribute<'a> = (&'a [u8], (u8, &'a [u8]));
 
+/// Returns the attributes of a name, which is a sequence of sets of them, or `None` if it is malformed.
 fn attributes(der: &[u8]) -> Option<Vec<Attribute<'_>>> {
     let sets = Reader(der).enter(SEQUENCE)?.all(|sets| {
         sets.enter(SET)?.all(|set| {
@@ -61,10 +62,16 @@ fn decode(tag: u8, value: &[u8]) -> Option<String> {
 
 /// Decodes UCS-2, which may end with a zero, and has neither surrogates nor noncharacters.
 fn decode_ucs2(value: &[u8]) -> Option<String> {
-    let units = value.strip_suffix(&[0, 0]).unwrap_or(value).chunks(2);
-    let letter = |unit: &[u8]| match u16::from_be_bytes(unit.try_into().ok()?) {
-        0xfdd0..=0xfdef | 0xfffe.. => None,
-        number => char::from_u32(number.into()),
-    };
-    units.map(letter).collect()
+    let units = value.strip_suffix(&[0, 0]).unwrap_or(value);
+    let mut text = String::new();
+    for unit in units.chunks(2) {
+        let code_point = u16::from_be_bytes(unit.try_into().ok()?);
+        let is_noncharacter = matches!(code_point, 0xfdd0..=0xfdef | 0xfffe..);
+        if is_noncharacter {
+            return None;
+        }
+        // This fails for a surrogate.
+        text.push(char::from_u32(code_point.into())?);
+    }
+    Some(text)
 }

@@ -27,6 +27,12 @@ const INHIBIT_ANY_POLICY: u8 = 54;
 const AUTHORITY_INFO_ACCESS: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 1, 1];
 /// 2.5.29.37.0
 const ANY_USAGE: &[u8] = &[0x55, 29, 37, 0];
+/// 1.3.6.1.5.5.7.3.1
+const SERVER_AUTH: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 1];
+/// 1.3.6.1.5.5.7.3.2
+const CLIENT_AUTH: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 2];
+/// Bit `decipherOnly`, the only known one in the second byte of a key usage.
+const ONLY_DECIPHERS: u8 = 0x80;
 /// Bit `keyCertSign` in the first byte of a key usage.
 const SIGNS_CERTIFICATES: u8 = 0x04;
 
@@ -61,13 +67,15 @@ impl Extensions {
     pub(super) fn parse(list: Reader<'_>) -> Result<Self, Malformed> {
         let list = list.all(|list| {
             let mut fields = list.enter(SEQUENCE)?;
-            Some((fields.oid()?, fields.flag()?, fields.enter(OCTET_STRING)?))
+            let oid = fields.oid()?;
+            let is_critical = fields.flag()?;
+            let value = fields.enter(OCTET_STRING)?;
+            Some((oid, is_critical, value))
         });
+        let list = list.ok_or("malformed extension, or an OID with a number above 2^31")?;
         let mut extensions = Self::default();
         let mut seen = BTreeSet::new();
-        for (oid, is_critical, value) in
-            list.ok_or("malformed extension, or an OID with a number above 2^31")?
-        {
+        for (oid, is_critical, value) in list {
             if !seen.insert(oid) {
                 return Err("certificate contains duplicate extension".into());
             }
@@ -83,11 +91,11 @@ impl Extensions {
     /// Returns true if the extended key usages allow this usage. An empty list allows all.
     pub(crate) fn allows(&self, usage: Usage) -> bool {
         let wanted = match usage {
-            Usage::Server => [0x2b, 6, 1, 5, 5, 7, 3, 1],
-            Usage::Client => [0x2b, 6, 1, 5, 5, 7, 3, 2],
+            Usage::Server => SERVER_AUTH,
+            Usage::Client => CLIENT_AUTH,
         };
         let usages = &self.extended_usages;
-        usages.is_empty() || usages.iter().any(|oid| oid == ANY_USAGE || *oid == wanted)
+        usages.is_empty() || usages.iter().any(|oid| oid == ANY_USAGE || oid == wanted)
     }
 
     /// Parses one extension. Returns false if it is unknown, or a part of it.
@@ -124,9 +132,10 @@ impl Extensions {
     /// Reads a key usage. One without any of the nine known bits allows everything.
     fn read_key_usage(&mut self, mut value: Reader<'_>) -> Option<()> {
         let (bytes, _) = value.bits()?;
-        let byte = |index: usize| bytes.get(index).copied().unwrap_or(0);
-        let has_any = byte(0) != 0 || byte(1) & 0x80 != 0;
-        self.forbids_signing = has_any && byte(0) & SIGNS_CERTIFICATES == 0;
+        let first = bytes.first().copied().unwrap_or(0);
+        let second = bytes.get(1).copied().unwrap_or(0);
+        let has_known_bit = first != 0 || second & ONLY_DECIPHERS != 0;
+        self.forbids_signing = has_known_bit && first & SIGNS_CERTIFICATES == 0;
         Some(())
     }
 
@@ -137,6 +146,7 @@ impl Extensions {
         Some(())
     }
 
+    /// Reads whether the certificate is an authority, and its path length limit. Returns `None` if the value is malformed.
     fn read_basic_constraints(&mut self, mut value: Reader<'_>) -> Option<()> {
         let mut fields = value.enter(SEQUENCE)?;
         self.is_authority = fields.flag()?;
@@ -151,6 +161,7 @@ impl Extensions {
         Some(())
     }
 
+    /// Reads the key id in an authority key identifier, which may lack one. Returns `None` if the value is malformed.
     fn read_issuer_key_id(&mut self, mut value: Reader<'_>) -> Option<()> {
         let id = value
             .enter(SEQUENCE)?
@@ -176,6 +187,7 @@ fn check_distribution(mut value: Reader<'_>) -> Option<()> {
     let points = value.enter(SEQUENCE)?.all(|points| {
         let mut point = points.enter(SEQUENCE)?;
         point.optional(constructed(0), (), |point, tag| {
+            // The first field is the name of the point, and its alternative 0 is a list of general names.
             let mut names = point.enter(tag)?.enter(constructed(0))?;
             while names.is_at(URI) {
                 names.read(URI)?;

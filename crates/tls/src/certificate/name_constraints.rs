@@ -27,6 +27,7 @@ pub(crate) struct NameConstraints {
 }
 
 impl NameConstraints {
+    /// Parses the value of the extension, which must have at least one subtree.
     pub(super) fn parse(value: Reader<'_>) -> Result<Self, Malformed> {
         let [permitted, excluded] = read_lists(value).ok_or(INVALID)?;
         if permitted.is_empty() && excluded.is_empty() {
@@ -45,29 +46,35 @@ impl NameConstraints {
         let permitted = &self.permitted;
         let excluded = &self.excluded;
         for address in &names.raw_addresses {
-            let found = [permitted, excluded].map(|subtrees| subtrees.networks.contain(*address));
-            judge("IP address", &address.to_string(), found)?;
+            let is_permitted = permitted.networks.contain(*address);
+            let is_excluded = excluded.networks.contain(*address);
+            check_name(
+                "IP address",
+                &address.to_string(),
+                is_permitted,
+                is_excluded,
+            )?;
         }
         for name in &names.dns_names {
             if !is_domain(name) {
                 return Err(format!("cannot parse dnsName {name:?}"));
             }
-            let found = [permitted.dns.contain(name), excluded.dns.overlap(name)];
-            judge("DNS name", name, found)?;
+            let is_permitted = permitted.dns.contain(name);
+            let is_excluded = excluded.dns.overlap(name);
+            check_name("DNS name", name, is_permitted, is_excluded)?;
         }
         for uri in &names.uris {
             let host = host_of(uri)?;
-            let found = [permitted.uris.contain(host), excluded.uris.overlap(host)];
-            judge("URI", uri.as_str(), found)?;
+            let is_permitted = permitted.uris.contain(host);
+            let is_excluded = excluded.uris.overlap(host);
+            check_name("URI", uri.as_str(), is_permitted, is_excluded)?;
         }
         for email in &names.emails {
             let mailbox = Mailbox::parse(email);
             let mailbox = mailbox.ok_or_else(|| format!("cannot parse rfc822Name {email:?}"))?;
-            let found = [
-                permitted.find_mailbox(&mailbox, Domains::contain),
-                excluded.find_mailbox(&mailbox, Domains::overlap),
-            ];
-            judge("email address", email, found)?;
+            let is_permitted = permitted.find_mailbox(&mailbox, Domains::contain);
+            let is_excluded = excluded.find_mailbox(&mailbox, Domains::overlap);
+            check_name("email address", email, is_permitted, is_excluded)?;
         }
         Ok(())
     }
@@ -76,28 +83,41 @@ impl NameConstraints {
 /// Result of a search for a name: `None` if there are no constraints of its kind, otherwise true if one matches.
 type Found = Option<bool>;
 
-/// Decides on a name from its search in the permitted and in the excluded subtrees.
-fn judge(kind: &str, name: &str, found: [Found; 2]) -> Result<(), String> {
-    match found {
-        [Some(false), _] => Err(format!(
+/// Fails if there are permitted subtrees of a name's kind and none matches it, or if an excluded subtree matches it.
+fn check_name(
+    kind: &str,
+    name: &str,
+    is_permitted: Found,
+    is_excluded: Found,
+) -> Result<(), String> {
+    if is_permitted == Some(false) {
+        return Err(format!(
             "{kind} {name:?} is not permitted by any constraint"
-        )),
-        [_, Some(true)] => Err(format!("{kind} {name:?} is excluded by a constraint")),
-        _ => Ok(()),
+        ));
     }
+    if is_excluded == Some(true) {
+        return Err(format!("{kind} {name:?} is excluded by a constraint"));
+    }
+    Ok(())
 }
 
 /// Returns the host of a URI without its port. Fails if it has none, or if it is an address.
 fn host_of(uri: &Url) -> Result<&str, String> {
-    let host = Some(uri.host()).filter(|host| !host.contains(':'));
-    let host = host.or_else(|| Some(split_host_port(uri.host())?.0));
-    let is_name = |host: &&str| is_domain(host) && host.parse::<IpAddr>().is_err();
-    let may_be_name = !uri.host().is_empty() && !uri.host().starts_with('[');
-    host.filter(|host| may_be_name && is_name(host))
-        .ok_or_else(|| {
-            let uri = uri.as_str();
-            format!("URI without a host name ({uri:?}) cannot be matched against constraints")
-        })
+    let no_host_name = || {
+        let uri = uri.as_str();
+        format!("URI without a host name ({uri:?}) cannot be matched against constraints")
+    };
+    let mut host = uri.host();
+    if host.is_empty() || host.starts_with('[') {
+        return Err(no_host_name());
+    }
+    if host.contains(':') {
+        (host, _) = split_host_port(host).ok_or_else(no_host_name)?;
+    }
+    if !is_domain(host) || host.parse::<IpAddr>().is_ok() {
+        return Err(no_host_name());
+    }
+    Ok(host)
 }
 
 /// Tag and contents of the name at the base of a subtree.
@@ -106,12 +126,15 @@ type Base<'a> = (u8, &'a [u8]);
 /// Returns the permitted and the excluded subtrees.
 fn read_lists(mut value: Reader<'_>) -> Option<[Vec<Base<'_>>; 2]> {
     let mut fields = value.enter(SEQUENCE)?;
-    let mut list = |number| {
-        let list = fields.optional(constructed(number), Reader::default(), Reader::enter)?;
-        list.all(|list| list.enter(SEQUENCE)?.any())
+    let mut read_list = |tag_number| {
+        let subtrees =
+            fields.optional(constructed(tag_number), Reader::default(), Reader::enter)?;
+        subtrees.all(|subtrees| subtrees.enter(SEQUENCE)?.any())
     };
-    let lists = [list(0)?, list(1)?];
-    (value.is_empty() && fields.is_empty()).then_some(lists)
+    let permitted = read_list(0)?;
+    let excluded = read_list(1)?;
+    let is_complete = value.is_empty() && fields.is_empty();
+    is_complete.then_some([permitted, excluded])
 }
 
 /// The permitted or the excluded subtrees.
@@ -125,6 +148,7 @@ struct Subtrees {
 }
 
 impl Subtrees {
+    /// Parses the bases of subtrees, and sorts them by their kind. Bases of unknown kinds are ignored.
     fn parse(bases: &[Base<'_>]) -> Result<Self, Malformed> {
         let mut dns = Vec::new();
         let mut uris = Vec::new();
@@ -137,8 +161,7 @@ impl Subtrees {
                 Malformed(format!("failed to parse name constraint \"{name}\""))
             };
             let text = ascii(bytes);
-            let domain = text
-                .filter(|text| *text != "." && is_domain(text.strip_prefix('.').unwrap_or(text)));
+            let domain = text.filter(|text| is_domain_constraint(text));
             match tag {
                 DNS => dns.push(domain.ok_or_else(invalid)?),
                 URI => {
@@ -165,8 +188,14 @@ impl Subtrees {
     /// Searches for the whole address, and with `find` for its domain.
     fn find_mailbox(&self, mailbox: &Mailbox, find: fn(&Domains, &str) -> Found) -> Found {
         let whole = (!self.mailboxes.is_empty()).then(|| self.mailboxes.contains(mailbox));
+        // `None < Some(false) < Some(true)`, so a match in either search counts.
         whole.max(find(&self.mail_domains, &mailbox.domain))
     }
+}
+
+/// Returns true for a domain, which may be empty, and for a dot followed by a domain that is not empty.
+fn is_domain_constraint(text: &str) -> bool {
+    text != "." && is_domain(text.strip_prefix('.').unwrap_or(text))
 }
 
 /// Domains with their subdomains. One with a leading dot stands only for its subdomains, and an empty one for all names.
@@ -191,10 +220,13 @@ impl Domains {
         Self { keys, parents }
     }
 
+    /// Searches for a domain that covers the name.
     fn contain(&self, name: &str) -> Found {
         let key = key_of(name);
+        // Only the last key that is not above the name's can cover it.
         let after = self.keys.partition_point(|domain| *domain <= key);
-        Some(covers(self.keys.get(after.saturating_sub(1))?, &key))
+        let nearest = self.keys.get(after.saturating_sub(1))?;
+        Some(covers(nearest, &key))
     }
 
     /// Searches like `contain`, and also for a domain that a wildcard in the name may stand for.
@@ -204,16 +236,13 @@ impl Domains {
     }
 }
 
-/// Returns a domain backwards and in lower case.
+/// Returns the sort key of a domain: its bytes backwards and in lower case, with [`DOT`] for each dot.
 fn key_of(domain: &str) -> Vec<u8> {
-    let byte = |byte: u8| {
-        if byte == b'.' {
-            DOT
-        } else {
-            byte.to_ascii_lowercase()
-        }
+    let key_byte = |byte: u8| match byte {
+        b'.' => DOT,
+        _ => byte.to_ascii_lowercase(),
     };
-    domain.bytes().rev().map(byte).collect()
+    domain.bytes().rev().map(key_byte).collect()
 }
 
 /// Returns a key without the first label of its domain; `None` if that is the only one.
@@ -233,6 +262,7 @@ fn covers(domain: &[u8], name: &[u8]) -> bool {
 struct Networks(Vec<Network>);
 
 impl Networks {
+    /// Sorts the networks, and drops those that lie in the one before.
     fn new(mut networks: Vec<Network>) -> Self {
         networks.sort();
         networks.dedup_by(|next, kept| {
@@ -245,13 +275,15 @@ impl Networks {
 
     /// Searches for an address. An IPv4-mapped address counts as IPv6.
     fn contain(&self, address: IpAddr) -> Found {
-        let (v4, v6) = self
-            .0
-            .split_at(self.0.partition_point(|one| one.address.is_ipv4()));
+        if self.0.is_empty() {
+            return None;
+        }
+        let v4_count = self.0.partition_point(|network| network.address.is_ipv4());
+        let (v4, v6) = self.0.split_at(v4_count);
         let networks = if address.is_ipv4() { v4 } else { v6 };
-        let after = networks.partition_point(|one| one.address <= address);
+        let after = networks.partition_point(|network| network.address <= address);
         let nearest = networks.get(after.saturating_sub(1));
-        (!self.0.is_empty()).then(|| nearest.is_some_and(|one| one.contains(address)))
+        Some(nearest.is_some_and(|network| network.contains(address)))
     }
 }
 
@@ -269,12 +301,14 @@ impl Network {
         let (address, mask) = bytes.split_at(bytes.len() / 2);
         let address = address_of(address)?;
         let mask = address_of(mask)?;
-        let size = if mask.is_ipv4() { 32 } else { 128 };
-        let prefix_bits = (bits_of(mask) << (128 - size)).leading_ones();
-        (bits_of(mask).count_ones() == prefix_bits).then_some(Self {
+        let address_bits = if mask.is_ipv4() { 32 } else { 128 };
+        let left_aligned_mask = bits_of(mask) << (u128::BITS - address_bits);
+        let prefix_bits = left_aligned_mask.leading_ones();
+        let is_contiguous = left_aligned_mask.count_ones() == prefix_bits;
+        is_contiguous.then_some(Self {
             address,
             prefix_bits,
-            host_bits: size - prefix_bits,
+            host_bits: address_bits - prefix_bits,
         })
     }
 

@@ -30,6 +30,7 @@ struct Limits {
 }
 
 impl Policies {
+    /// Reads the list of policies. Returns `None` if it is malformed or has a duplicate.
     pub(super) fn read_list(&mut self, mut value: Reader<'_>) -> Option<()> {
         let list = value
             .enter(SEQUENCE)?
@@ -38,6 +39,7 @@ impl Policies {
         (self.list.len() == list.len()).then_some(())
     }
 
+    /// Reads the policy mappings. Returns `None` if they are malformed.
     pub(super) fn read_mappings(&mut self, mut value: Reader<'_>) -> Option<()> {
         self.mappings = value.enter(SEQUENCE)?.all(|list| {
             let mut pair = list.enter(SEQUENCE)?;
@@ -64,9 +66,10 @@ impl Policies {
 impl Limits {
     /// Returns the limits below a certificate that has the limits `own`, and that counts as `steps` certificates.
     fn below(self, own: Self, steps: u64) -> Self {
-        let next = |left: Option<u64>, own: Option<u64>| {
-            let left = left.map(|left| left.saturating_sub(steps));
-            left.into_iter().chain(own).min()
+        // The inherited limit counts down, and the stricter of the two applies.
+        let next = |inherited: Option<u64>, own: Option<u64>| {
+            let inherited = inherited.map(|left| left.saturating_sub(steps));
+            [inherited, own].into_iter().flatten().min()
         };
         Self {
             require_explicit: next(self.require_explicit, own.require_explicit),
@@ -90,37 +93,46 @@ pub(crate) fn has_valid_policies(path: &[&Certificate]) -> bool {
     for certificate in intermediates.iter().rev() {
         let policies = &certificate.extensions.policies;
         let is_self_issued = certificate.names_issuer(certificate);
-        valid = narrow(
-            valid,
-            policies,
-            limits.inhibit_any != Some(0) || is_self_issued,
-        );
-        if let Some(valid) = &mut valid
-            && !apply_mappings(valid, policies, limits.inhibit_mapping != Some(0))
-        {
-            return false;
+        let may_use_any = limits.inhibit_any != Some(0) || is_self_issued;
+        valid = narrow(valid, policies, may_use_any);
+        if let Some(valid) = &mut valid {
+            let may_map = limits.inhibit_mapping != Some(0);
+            let are_mappings_valid = apply_mappings(valid, policies, may_map);
+            if !are_mappings_valid {
+                return false;
+            }
         }
-        limits = limits.below(policies.limits, u64::from(!is_self_issued));
+        // A self-issued certificate does not count towards the limits.
+        let steps = u64::from(!is_self_issued);
+        limits = limits.below(policies.limits, steps);
     }
     let policies = &leaf.extensions.policies;
-    let is_required = matches!(limits.require_explicit, Some(0 | 1))
+    // The leaf counts as one more step, so an inherited limit of 1 ends here too.
+    let is_policy_required = matches!(limits.require_explicit, Some(0 | 1))
         || policies.limits.require_explicit == Some(0);
     let valid = narrow(valid, policies, limits.inhibit_any != Some(0));
-    !is_required || valid.is_some_and(|valid| !valid.is_empty())
+    !is_policy_required || valid.is_some_and(|valid| !valid.is_empty())
 }
 
 /// Returns the policies that are valid for a certificate, from those that its issuer allows.
 fn narrow<'a>(allowed: Valid<'a>, policies: &'a Policies, may_use_any: bool) -> Valid<'a> {
-    let mut allowed = allowed.filter(|_| !policies.list.is_empty())?;
+    if policies.list.is_empty() {
+        return None;
+    }
+    let mut allowed = allowed?;
     let allows_any = allowed.contains(ANY_POLICY);
-    let own = policies.list.iter().map(Vec::as_slice);
-    let own = own.filter(|oid| *oid != ANY_POLICY && (allows_any || allowed.contains(oid)));
-    let own: BTreeSet<_> = own.collect();
+    let mut listed = BTreeSet::new();
+    for oid in policies.list.iter().map(Vec::as_slice) {
+        if oid != ANY_POLICY && (allows_any || allowed.contains(oid)) {
+            listed.insert(oid);
+        }
+    }
+    // With `anyPolicy`, the certificate also keeps all policies of its issuer.
     if may_use_any && policies.list.contains(ANY_POLICY) {
-        allowed.extend(own);
+        allowed.extend(listed);
         return Some(allowed);
     }
-    Some(own)
+    Some(listed)
 }
 
 /// Replaces each mapped policy by those that stand for it, or only removes it if mapping is inhibited. Returns false if a mapping
@@ -130,19 +142,19 @@ fn apply_mappings<'a>(
     policies: &'a Policies,
     may_map: bool,
 ) -> bool {
-    let mappings = policies.mappings.iter();
-    let mappings = mappings.map(|(from, to)| (from.as_slice(), to.as_slice()));
     let mut mapped = Vec::new();
-    for (from, to) in mappings.clone().filter(|_| may_map) {
-        if from == ANY_POLICY || to == ANY_POLICY {
-            return false;
-        }
-        if valid.contains(from) || valid.contains(ANY_POLICY) {
-            mapped.push(to);
+    if may_map {
+        for (from, to) in &policies.mappings {
+            if from == ANY_POLICY || to == ANY_POLICY {
+                return false;
+            }
+            if valid.contains(from.as_slice()) || valid.contains(ANY_POLICY) {
+                mapped.push(to.as_slice());
+            }
         }
     }
-    for (from, _) in mappings {
-        valid.remove(from);
+    for (from, _) in &policies.mappings {
+        valid.remove(from.as_slice());
     }
     valid.extend(mapped);
     true

@@ -113,6 +113,7 @@ impl fmt::Display for KeyKind {
     }
 }
 
+/// Returns the kind of an RSA public key, or `None` if it is malformed.
 fn rsa_kind(key: &[u8]) -> Option<KeyKind> {
     let mut numbers = Reader(key).enter(SEQUENCE)?;
     let modulus = numbers.positive()?;
@@ -127,25 +128,30 @@ fn rsa_kind(key: &[u8]) -> Option<KeyKind> {
 
 /// Checks that the point is uncompressed and on its curve. `aws-lc-rs` cannot do the latter for P-224, whose keys are never used.
 fn ecdsa_kind(parameters: &[u8], point: &[u8]) -> Result<KeyKind, &'static str> {
-    let (kind, len, algorithm) = match Reader(parameters).oid().ok_or("invalid ECDSA parameters")? {
+    const UNCOMPRESSED: u8 = 4;
+    let curve = Reader(parameters).oid().ok_or("invalid ECDSA parameters")?;
+    let (kind, point_len, algorithm) = match curve {
         P224 => (KeyKind::P224, 57, None),
         P256 => (KeyKind::P256, 65, Some(&ECDSA_P256_SHA256_ASN1)),
         P384 => (KeyKind::P384, 97, Some(&ECDSA_P384_SHA384_ASN1)),
         P521 => (KeyKind::P521, 133, Some(&ECDSA_P521_SHA512_ASN1)),
         _ => return Err("unsupported elliptic curve"),
     };
-    let is_valid = point.len() == len
-        && point.starts_with(&[4])
-        && algorithm.is_none_or(|algorithm| ParsedPublicKey::new(algorithm, point).is_ok());
-    is_valid
-        .then_some(kind)
-        .ok_or("the ECDSA public key is compressed or not on its curve")
+    let is_uncompressed = point.len() == point_len && point.starts_with(&[UNCOMPRESSED]);
+    if is_uncompressed
+        && algorithm.is_none_or(|algorithm| ParsedPublicKey::new(algorithm, point).is_ok())
+    {
+        return Ok(kind);
+    }
+    Err("the ECDSA public key is compressed or not on its curve")
 }
 
+/// Checks the form of a DSA public key, which is never used. Returns `None` if it is malformed.
 fn dsa_kind(parameters: &[u8], key: &[u8]) -> Option<KeyKind> {
     Reader(key).positive()?;
     let mut numbers = Reader(parameters).enter(SEQUENCE)?;
-    (0..3)
-        .all(|_| numbers.positive().is_some())
-        .then_some(KeyKind::Other)
+    for _parameter in ["p", "q", "g"] {
+        numbers.positive()?;
+    }
+    Some(KeyKind::Other)
 }

@@ -81,6 +81,7 @@ impl Signature {
         }
     }
 
+    /// Checks that `key` has made this signature.
     pub(super) fn verify(&self, key: &PublicKey) -> Result<(), SignatureError> {
         let verifier = UnparsedPublicKey::new(self.scheme.algorithm(key.kind)?, &key.bits);
         verifier.verify(&self.signed, &self.value).map_err(|_| {
@@ -97,19 +98,29 @@ impl Scheme {
     /// Returns the scheme of an identifier. Parameters count only for PSS and Ed25519.
     fn of(algorithm: Algorithm<'_>) -> Self {
         let Algorithm { oid, parameters } = algorithm;
-        match (oid.strip_prefix(PKCS1), oid.strip_prefix(ECDSA_WITH)) {
-            (Some([4]), _) => Self::Insecure("MD5-RSA"),
-            (Some([5]), _) => Self::Insecure("SHA1-RSA"),
-            (Some([10]), _) => pss_hash(parameters).map_or(Self::Unknown, Self::Pss),
-            (Some([11]), _) => Self::Pkcs1(Hash::Sha256),
-            (Some([12]), _) => Self::Pkcs1(Hash::Sha384),
-            (Some([13]), _) => Self::Pkcs1(Hash::Sha512),
-            (_, Some([1])) => Self::Insecure("ECDSA-SHA1"),
-            (_, Some([3, 2])) => Self::Ecdsa(Hash::Sha256),
-            (_, Some([3, 3])) => Self::Ecdsa(Hash::Sha384),
-            (_, Some([3, 4])) => Self::Ecdsa(Hash::Sha512),
-            _ if oid == ISO_SHA1_WITH_RSA => Self::Insecure("SHA1-RSA"),
-            _ if oid == ED25519 && parameters.is_empty() => Self::Ed25519,
+        if let Some(last_numbers) = oid.strip_prefix(PKCS1) {
+            return match last_numbers {
+                [4] => Self::Insecure("MD5-RSA"),
+                [5] => Self::Insecure("SHA1-RSA"),
+                [10] => pss_hash(parameters).map_or(Self::Unknown, Self::Pss),
+                [11] => Self::Pkcs1(Hash::Sha256),
+                [12] => Self::Pkcs1(Hash::Sha384),
+                [13] => Self::Pkcs1(Hash::Sha512),
+                _ => Self::Unknown,
+            };
+        }
+        if let Some(last_numbers) = oid.strip_prefix(ECDSA_WITH) {
+            return match last_numbers {
+                [1] => Self::Insecure("ECDSA-SHA1"),
+                [3, 2] => Self::Ecdsa(Hash::Sha256),
+                [3, 3] => Self::Ecdsa(Hash::Sha384),
+                [3, 4] => Self::Ecdsa(Hash::Sha512),
+                _ => Self::Unknown,
+            };
+        }
+        match oid {
+            ISO_SHA1_WITH_RSA => Self::Insecure("SHA1-RSA"),
+            ED25519 if parameters.is_empty() => Self::Ed25519,
             _ => Self::Unknown,
         }
     }
@@ -169,10 +180,12 @@ fn pss_hash(parameters: &[u8]) -> Option<Hash> {
     let number = |fields: &mut Reader<'_>, tag| fields.enter(tag)?.i64(INTEGER);
     let salt_bytes = number(&mut fields, constructed(2))?;
     let trailer = fields.optional(constructed(3), 1, number)?;
-    let is_plain = |hash: Algorithm<'_>| matches!(hash.parameters, [] | NULL);
+    let has_no_parameters = |hash: Algorithm<'_>| matches!(hash.parameters, [] | NULL);
     let is_usual = mask.oid == MGF1 && mask_hash.oid == hash.oid && trailer == 1;
+    if !is_usual || !has_no_parameters(hash) || !has_no_parameters(mask_hash) {
+        return None;
+    }
     match (hash.oid.strip_prefix(SHA2)?, salt_bytes) {
-        _ if !(is_usual && is_plain(hash) && is_plain(mask_hash)) => None,
         ([1], 32) => Some(Hash::Sha256),
         ([2], 48) => Some(Hash::Sha384),
         ([3], 64) => Some(Hash::Sha512),

@@ -24,12 +24,17 @@ pub(crate) fn date_text(moment: Duration) -> String {
     format_rfc3339_seconds(moment.as_secs().try_into().unwrap_or(i64::MAX))
 }
 
+/// Parses `YYYYMMDDhhmmss` and a time zone to seconds since the Unix epoch. A `UTCTime` has no century, and may lack the seconds.
 fn parse(text: &[u8], is_utc_time: bool) -> Option<i64> {
-    let (digits, zone) = text.split_at(text.iter().position(|byte| !byte.is_ascii_digit())?);
+    let zone_start = text.iter().position(|byte| !byte.is_ascii_digit())?;
+    let (digits, zone) = text.split_at(zone_start);
     let mut numbers = pairs(digits)?;
     if is_utc_time {
-        numbers.insert(0, if *numbers.first()? < 50 { 20 } else { 19 });
-        if numbers.len() == 6 {
+        // Its years are 1950 to 2049.
+        let century = if *numbers.first()? < 50 { 20 } else { 19 };
+        numbers.insert(0, century);
+        let lacks_seconds = numbers.len() == 6;
+        if lacks_seconds {
             numbers.push(0);
         }
     }

@@ -55,7 +55,11 @@ impl Dialer {
             let dialer = self.clone();
             lookups.spawn(async move { dialer.resolve(&address).await });
         }
-        while let Some(Ok(Err(_))) = lookups.join_next().await {}
+        while let Some(Ok(resolved)) = lookups.join_next().await {
+            if resolved.is_ok() {
+                break;
+            }
+        }
     }
 
     /// Returns the addresses of `host:port`. The resolver limits the time.
@@ -86,9 +90,11 @@ impl Dialer {
         }
         let host = if host.is_empty() { "localhost" } else { host };
         match self.hosts.lookup(host).await {
-            Ok(mut found) => {
-                found.iter_mut().for_each(|one| one.set_port(port));
-                Ok(found)
+            Ok(mut addresses) => {
+                for address in &mut addresses {
+                    address.set_port(port);
+                }
+                Ok(addresses)
             }
             // An empty root has no hosts file. This is the address on which a member listens for that name.
             Err(_) if host == "localhost" => Ok(vec![(std::net::Ipv4Addr::LOCALHOST, port).into()]),
@@ -144,43 +150,47 @@ fn alternate_families(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     let (preferred, others): (Vec<_>, Vec<_>) = addresses
         .into_iter()
         .partition(|address| address.is_ipv4() == is_ipv4_first);
-    let turns = 0..preferred.len().max(others.len());
-    let ordered = turns.flat_map(|turn| [preferred.get(turn), others.get(turn)]);
-    ordered.flatten().copied().collect()
+    let mut ordered = Vec::new();
+    for turn in 0..preferred.len().max(others.len()) {
+        ordered.extend(preferred.get(turn).copied());
+        ordered.extend(others.get(turn).copied());
+    }
+    ordered
 }
 
 /// Dials the addresses in turn, and returns the first connection that succeeds. The next attempt starts after a failure or a
 /// short delay, so that an address that does not respond does not hold up the others.
 async fn dial_any(addresses: Vec<SocketAddr>, from: Option<IpAddr>) -> io::Result<TcpStream> {
-    let mut failed = io::Error::new(
+    let mut last_error = io::Error::new(
         io::ErrorKind::AddrNotAvailable,
         "the name has no address that can be dialed",
     );
     let mut addresses = addresses.into_iter();
     let mut dials = JoinSet::new();
     loop {
-        match addresses.next() {
-            Some(address) => {
-                dials.spawn(dial_address(address, from));
-            }
-            None if dials.is_empty() => return Err(failed),
-            None => {}
+        if let Some(address) = addresses.next() {
+            dials.spawn(dial_address(address, from));
+        } else if dials.is_empty() {
+            return Err(last_error);
         }
-        let ended = if addresses.len() == 0 {
+        let joined = if addresses.len() == 0 {
             dials.join_next().await
         } else {
             let attempt = tokio::time::timeout(CONNECTION_ATTEMPT_DELAY, dials.join_next());
             attempt.await.unwrap_or_default()
         };
-        match ended {
-            Some(Ok(Ok(socket))) => return Ok(socket),
-            Some(Ok(Err(error))) => failed = error,
-            Some(Err(error)) => failed = io::Error::other(error),
-            None => {}
+        // Without a result, the delay has passed.
+        let Some(joined) = joined else {
+            continue;
+        };
+        match joined.unwrap_or_else(|error| Err(io::Error::other(error))) {
+            Ok(socket) => return Ok(socket),
+            Err(error) => last_error = error,
         }
     }
 }
 
+/// Connects to one address, from the local address `from` if given.
 async fn dial_address(address: SocketAddr, from: Option<IpAddr>) -> io::Result<TcpStream> {
     let socket = if address.is_ipv4() {
         TcpSocket::new_v4()?

@@ -57,11 +57,16 @@ impl Listener {
                 .map_err(|error| io::Error::new(ErrorKind::InvalidInput, error))?,
         };
         if ip.is_unspecified() {
-            match bind((Ipv6Addr::UNSPECIFIED, port).into(), options) {
-                // The system may have no IPv6.
-                Err(e)
-                    if !matches!(e.kind(), ErrorKind::AddrInUse | ErrorKind::PermissionDenied) => {}
-                bound => return bound.map(Self::plain),
+            let error = match bind((Ipv6Addr::UNSPECIFIED, port).into(), options) {
+                Ok(socket) => return Ok(Self::plain(socket)),
+                Err(error) => error,
+            };
+            // Any other error may mean that the system has no IPv6, so the given address is tried next.
+            if matches!(
+                error.kind(),
+                ErrorKind::AddrInUse | ErrorKind::PermissionDenied
+            ) {
+                return Err(error);
             }
         }
         bind((ip, port).into(), options).map(Self::plain)
@@ -75,7 +80,8 @@ impl Listener {
     ///
     /// If the path is in use, or cannot be bound.
     pub fn bind_unix(path: &Path) -> io::Result<Self> {
-        let is_socket = std::fs::symlink_metadata(path).is_ok_and(|m| m.file_type().is_socket());
+        let is_socket =
+            std::fs::symlink_metadata(path).is_ok_and(|metadata| metadata.file_type().is_socket());
         let is_refused = |error: io::Error| error.kind() == ErrorKind::ConnectionRefused;
         if is_socket && UnixStream::connect(path).is_err_and(is_refused) {
             std::fs::remove_file(path)?;
@@ -207,7 +213,10 @@ impl ActiveListener {
                 let (socket, remote) = listener.accept().await?;
                 (socket.into_std()?.into(), Some(remote))
             }
-            Registered::Unix(listener) => (listener.accept().await?.0.into_std()?.into(), None),
+            Registered::Unix(listener) => {
+                let (socket, _) = listener.accept().await?;
+                (socket.into_std()?.into(), None)
+            }
         };
         Ok(Incoming::new(socket, remote, self.security.clone()))
     }

@@ -33,6 +33,7 @@ impl ReadAhead {
 }
 
 impl AsyncRead for ReadAhead {
+    /// Passes on buffered bytes, or reads from the socket: into a new buffer if the last read was full, and otherwise directly.
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -40,7 +41,8 @@ impl AsyncRead for ReadAhead {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if this.buffer.is_empty() {
-            if !std::mem::take(&mut this.was_full) {
+            let expects_more = std::mem::take(&mut this.was_full);
+            if !expects_more {
                 ready!(Pin::new(&mut this.socket).poll_read(cx, out))?;
                 this.was_full = out.remaining() == 0;
                 return Poll::Ready(Ok(()));

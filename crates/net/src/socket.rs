@@ -37,8 +37,8 @@ impl Socket {
         let mut buffer = [MaybeUninit::uninit()];
         let first = with_socket!(self, socket => {
             let peek = || {
-                let ((read, _), _) = rustix::net::recv(socket, &mut buffer, RecvFlags::PEEK)?;
-                Ok(read.first().copied())
+                let ((received, _unused), _len) = rustix::net::recv(socket, &mut buffer, RecvFlags::PEEK)?;
+                Ok(received.first().copied())
             };
             socket.async_io(Interest::READABLE, peek).await?
         });

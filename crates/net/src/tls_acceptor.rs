@@ -44,11 +44,19 @@ struct Unfinished {
 }
 
 /// Removes a handshake from the unfinished ones when it is dropped.
-struct UnfinishedGuard<'a>(&'a Shared, usize);
+struct UnfinishedGuard<'a> {
+    shared: &'a Shared,
+    /// Position of the handshake in the order of their starts.
+    number: usize,
+}
 
 impl Drop for UnfinishedGuard<'_> {
     fn drop(&mut self) {
-        self.0.unfinished.lock().handshakes.remove(&self.1);
+        self.shared
+            .unfinished
+            .lock()
+            .handshakes
+            .remove(&self.number);
     }
 }
 
@@ -99,14 +107,20 @@ impl TlsAcceptor {
         allows_plain: bool,
     ) -> Option<Stream> {
         let (guard, evicted) = self.0.begin();
-        let handshake = self.0.handshake(guard.1, socket, remote, allows_plain);
+        let handshake = self.0.handshake(guard.number, socket, remote, allows_plain);
         let failed = |kind, text| Err(io::Error::new(kind, text).into());
         let result = tokio::select! {
             result = handshake => result,
             () = tokio::time::sleep(HANDSHAKE_TIMEOUT) => failed(ErrorKind::TimedOut, "TLS handshake timeout"),
             _ = evicted => failed(ErrorKind::Other, "too many unfinished TLS handshakes"),
         };
-        result.map_err(|why| self.0.log(remote, &why)).ok()
+        match result {
+            Ok(stream) => Some(stream),
+            Err(rejection) => {
+                self.0.log(remote, &rejection);
+                None
+            }
+        }
     }
 }
 
@@ -122,7 +136,11 @@ impl Shared {
         let number = unfinished.started;
         unfinished.started += 1;
         unfinished.handshakes.insert(number, sender);
-        (UnfinishedGuard(self, number), evicted)
+        let guard = UnfinishedGuard {
+            shared: self,
+            number,
+        };
+        (guard, evicted)
     }
 
     /// Waits for the first byte, and runs the TLS handshake on the runtime that `number` selects. With `allows_plain`,

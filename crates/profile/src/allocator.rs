@@ -62,7 +62,9 @@ pub(crate) fn current_stack(frames_max: usize) -> Vec<u64> {
     let mut stack = Vec::with_capacity(frames_max);
     let visit = |frame: &backtrace::Frame| {
         // A return address is after its call, and may belong to the next line or function.
-        stack.extend((frame.ip().addr() as u64).checked_sub(1));
+        if let Some(call_address) = (frame.ip().addr() as u64).checked_sub(1) {
+            stack.push(call_address);
+        }
         stack.len() < frames_max
     };
     // SAFETY: on Linux this is `_Unwind_Backtrace`, which any number of threads may call at once. The lock of the safe

@@ -134,21 +134,23 @@ fn sample(address: usize, size: usize, left: usize) {
     // The unwinder takes a lock of the dynamic linker, so it must not run inside the lock of the samples.
     let mut stack = current_stack(FRAMES_MAX);
     with_samples(|samples| {
-        let count = filter_count(address);
-        if samples.blocks.len() >= BLOCKS_MAX || count.load(Relaxed) == u8::MAX {
+        let filter = filter_count(address);
+        if samples.blocks.len() >= BLOCKS_MAX || filter.load(Relaxed) == u8::MAX {
             return;
         }
+        // Beyond the limit, new stacks share the sums of the empty stack.
         if samples.stacks.len() >= STACKS_MAX && !samples.stacks.contains_key(&stack) {
             stack.clear();
         }
         stack.shrink_to_fit();
-        let at = *samples.stacks.entry(stack).or_insert(samples.sums.len());
-        if at == samples.sums.len() {
+        let next_position = samples.sums.len();
+        let position = *samples.stacks.entry(stack).or_insert(next_position);
+        if position == next_position {
             samples.sums.push(Sums::default());
         }
-        samples.sums[at].allocated.add_sample(size);
-        samples.blocks.insert(address, (at, size));
-        count.fetch_add(1, Relaxed);
+        samples.sums[position].allocated.add_sample(size);
+        samples.blocks.insert(address, (position, size));
+        filter.fetch_add(1, Relaxed);
     });
     BYTES_LEFT.set(next_distance());
 }
@@ -181,6 +183,7 @@ fn filter_count(address: usize) -> &'static AtomicU8 {
 /// Draws the random number of allocated bytes until the next sample, at least 1.
 fn next_distance() -> usize {
     let bits = SplitMix64::new(NEXT_SEED.fetch_add(1, Relaxed)).next_u64();
+    // The highest 53 bits give a uniform number in (0, 1], whose negative logarithm is exponentially distributed.
     let uniform = ((bits >> 11) + 1) as f64 / (1_u64 << 53) as f64;
     let distance = round(-uniform.ln() * f64::from(SAMPLE_BYTES));
     usize::try_from(distance).unwrap_or(0).max(1)

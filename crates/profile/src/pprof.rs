@@ -56,7 +56,8 @@ impl<'a> Builder<'a> {
     fn add_header(&mut self, profile: &Profile) {
         let types = profile.kind.value_types();
         self.message.sample_types = types.iter().map(|kind| self.value_type(*kind)).collect();
-        self.message.default_sample_type = self.text(types[profile.kind.main_value()].0);
+        let (main_name, _unit) = types[profile.kind.main_value()];
+        self.message.default_sample_type = self.text(main_name);
         let (period, period_type) = profile.kind.period();
         self.message.period = period;
         self.message.period_type = Some(self.value_type(period_type));

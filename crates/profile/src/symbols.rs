@@ -43,14 +43,12 @@ impl Frame {
 /// hides.
 fn allocation_frames(frames: &[Frame]) -> usize {
     // Any function may be inlined into those of the allocator.
-    let allocator = frames
-        .iter()
-        .rposition(Frame::is_allocator)
-        .map_or(0, |at| at + 1);
-    let containers = frames[allocator..]
+    let outermost_allocator_frame = frames.iter().rposition(Frame::is_allocator);
+    let allocator_count = outermost_allocator_frame.map_or(0, |position| position + 1);
+    let containers = frames[allocator_count..]
         .iter()
         .take_while(|frame| frame.is_container());
-    allocator + containers.count()
+    allocator_count + containers.count()
 }
 
 /// Frames of all addresses of a profile.
@@ -91,19 +89,26 @@ impl Symbols {
         &'a self,
         stack: &'a Stack,
     ) -> impl Iterator<Item = (u64, &'a [Frame])> {
+        // Hiding continues from one address to the next, until one has a frame that is shown.
         let mut is_hiding = self.hides_allocator;
         let located = stack.addresses.iter().filter_map(move |address| {
             let frames = self.frames.get(address)?;
-            let hidden = if is_hiding {
+            let hidden_count = if is_hiding {
                 allocation_frames(frames)
             } else {
                 0
             };
-            is_hiding = hidden == frames.len();
-            (!is_hiding).then(|| (*address, &frames[hidden..]))
+            is_hiding = hidden_count == frames.len();
+            if is_hiding {
+                return None;
+            }
+            Some((*address, &frames[hidden_count..]))
         });
-        let placeholder = self.placeholders.get(&stack.thread);
-        let placeholder = placeholder.filter(|_| stack.addresses.is_empty());
+        let placeholder = if stack.addresses.is_empty() {
+            self.placeholders.get(&stack.thread)
+        } else {
+            None
+        };
         located.chain(placeholder.map(|frames| (0, &frames[..])))
     }
 }
@@ -112,20 +117,23 @@ impl Symbols {
 fn resolve(address: u64) -> Vec<Frame> {
     let mut frames = Vec::new();
     // The library expects a return address, and subtracts 1 from it.
-    let after = usize::try_from(address).unwrap_or(0).wrapping_add(1);
-    backtrace::resolve(std::ptr::without_provenance_mut(after), |found| {
-        let Some(name) = found.name() else {
-            return;
-        };
-        let file = found.filename().map(|file| file.to_string_lossy());
-        let file = file.unwrap_or_default().into_owned();
-        frames.push(Frame {
-            name: qualify(format!("{name:#}"), &file),
-            symbol: String::from_utf8_lossy(name.as_bytes()).into_owned(),
-            file,
-            line: found.lineno().unwrap_or(0),
-        });
-    });
+    let return_address = usize::try_from(address).unwrap_or(0).wrapping_add(1);
+    backtrace::resolve(
+        std::ptr::without_provenance_mut(return_address),
+        |symbol_info| {
+            let Some(name) = symbol_info.name() else {
+                return;
+            };
+            let file = symbol_info.filename().map(|file| file.to_string_lossy());
+            let file = file.unwrap_or_default().into_owned();
+            frames.push(Frame {
+                name: qualify(format!("{name:#}"), &file),
+                symbol: String::from_utf8_lossy(name.as_bytes()).into_owned(),
+                file,
+                line: symbol_info.lineno().unwrap_or(0),
+            });
+        },
+    );
     if frames.is_empty() {
         frames.push(Frame::named(format!("{address:#x}")));
     }
@@ -135,26 +143,33 @@ fn resolve(address: u64) -> Vec<Frame> {
 /// Adds the module to the name of a Rust function that has none. Line tables have only names like `poll<T>`, and tools
 /// would sum all functions with the same name.
 fn qualify(name: String, file: &str) -> String {
-    let bare = name.split('<').next().unwrap_or("");
-    let path = file
-        .strip_suffix(".rs")
-        .and_then(|file| file.rsplit_once("/src/"));
-    let Some((package, module)) = path.filter(|_| !bare.is_empty() && !bare.contains("::")) else {
+    let without_generics = name.split('<').next().unwrap_or("");
+    if without_generics.is_empty() || without_generics.contains("::") {
+        return name;
+    }
+    let path = file.strip_suffix(".rs");
+    let Some((package_dir, module_path)) = path.and_then(|path| path.rsplit_once("/src/")) else {
         return name;
     };
-    // The directory of a package from a registry ends with its version.
-    let package = package.rsplit('/').next().unwrap_or("").split('-');
-    let words = package.take_while(|word| !word.contains('.'));
-    let package = words.collect::<Vec<_>>().join("_");
-    let modules = module
+    let package = crate_name(package_dir);
+    let modules = module_path
         .split('/')
         .filter(|part| !matches!(*part, "mod" | "lib" | "main"));
-    let parts: Vec<&str> = [package.as_str()]
-        .into_iter()
-        .chain(modules)
-        .chain([bare])
-        .collect();
+    let mut parts = vec![package.as_str()];
+    parts.extend(modules);
+    parts.push(without_generics);
     parts.join("::")
+}
+
+/// Returns the name of the crate in a package's directory. That of a package from a registry ends with its version, which is
+/// dropped: `tokio-util-0.7.1` gives `tokio_util`.
+fn crate_name(package_dir: &str) -> String {
+    let dir_name = package_dir.rsplit('/').next().unwrap_or("");
+    let words: Vec<&str> = dir_name
+        .split('-')
+        .take_while(|word| !word.contains('.'))
+        .collect();
+    words.join("_")
 }
 
 #[cfg(test)]

@@ -100,14 +100,14 @@ impl Recorder {
             ]
         };
         let lost = self.reader.drain(|sample| {
-            // A new thread has its parent's name at first, so the name is read late.
-            let thread = self
-                .threads
-                .get_mut(&sample.thread_id)
-                .and_then(|(name, _)| {
-                    *name = name.take().or_else(|| thread_name(sample.thread_id));
-                    name.clone()
-                });
+            // A new thread has its parent's name at first, so the name is read at its first sample.
+            let mut thread = None;
+            if let Some((name, _timer)) = self.threads.get_mut(&sample.thread_id) {
+                if name.is_none() {
+                    *name = thread_name(sample.thread_id);
+                }
+                thread = name.clone();
+            }
             let addresses = self.unwinder.unwind(sample.registers, &sample.stack);
             let mut stack = Stack { thread, addresses };
             if self.profile.samples.len() >= STACKS_MAX

@@ -47,39 +47,46 @@ unsafe extern "C" fn add_module(
         let headers = slice::from_raw_parts(info.dlpi_phdr, info.dlpi_phnum.into());
         (headers, CStr::from_ptr(info.dlpi_name))
     };
-    let find = |kind: u32, flags: u32| {
-        let all = headers.iter();
-        let found =
-            all.filter(move |header| header.p_type == kind && header.p_flags & flags == flags);
-        found.map(|header| {
+    // Returns the segments of a type that have all of `flags`, each with its addresses in memory and its program header.
+    let segments = |kind: u32, flags: u32| {
+        let matching = headers
+            .iter()
+            .filter(move |header| header.p_type == kind && header.p_flags & flags == flags);
+        matching.map(|header| {
             let start = u64::from(info.dlpi_addr.wrapping_add(header.p_vaddr));
             (start..start + u64::from(header.p_filesz), header)
         })
     };
-    let Some((first, header)) = find(libc::PT_LOAD, libc::PF_X).next() else {
+    let code_segments = || segments(libc::PT_LOAD, libc::PF_X);
+    let Some((first_code, first_header)) = code_segments().next() else {
         return 0;
     };
-    let end = find(libc::PT_LOAD, libc::PF_X)
-        .map(|(code, _)| code.end)
-        .max();
+    let code_end = code_segments().map(|(code, _)| code.end).max();
+    // Copies the read-only segment that contains `.eh_frame_hdr`.
     let copy_tables = || {
-        let header = find(libc::PT_GNU_EH_FRAME, 0).next()?.0.start;
-        let (segment, _) = find(libc::PT_LOAD, libc::PF_R)
-            .find(|(segment, load)| segment.contains(&header) && load.p_flags & libc::PF_W == 0)?;
+        let (eh_frame_hdr, _) = segments(libc::PT_GNU_EH_FRAME, 0).next()?;
+        let (segment, _) = segments(libc::PT_LOAD, libc::PF_R).find(|(segment, header)| {
+            let is_read_only = header.p_flags & libc::PF_W == 0;
+            is_read_only && segment.contains(&eh_frame_hdr.start)
+        })?;
         let start = std::ptr::with_exposed_provenance(usize::try_from(segment.start).ok()?);
         let len = usize::try_from(segment.end - segment.start).ok()?;
         Some(UnwindTables {
             start: segment.start,
             // SAFETY: the segment is readable and never written. No module is unloaded while the callback runs.
             bytes: unsafe { slice::from_raw_parts(start, len) }.to_vec(),
-            header,
+            header: eh_frame_hdr.start,
         })
     };
     listing.modules.push(Module {
         path: path.to_string_lossy().into_owned(),
-        code: first.start..end.unwrap_or(first.end),
-        file_offset: header.p_offset.into(),
-        unwind_tables: listing.copies_tables.then(copy_tables).flatten(),
+        code: first_code.start..code_end.unwrap_or(first_code.end),
+        file_offset: first_header.p_offset.into(),
+        unwind_tables: if listing.copies_tables {
+            copy_tables()
+        } else {
+            None
+        },
     });
     0
 }

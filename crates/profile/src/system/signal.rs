@@ -154,31 +154,30 @@ fn install_handler() -> io::Result<()> {
 extern "C" fn handle_signal(_: c_int, info: *mut libc::siginfo_t, context: *mut c_void) {
     // SAFETY: the kernel passes both, and they are valid until the handler returns.
     let info = unsafe { &*info };
-    let Some(stacks) = STACKS.get().filter(|_| info.si_code == libc::SI_TIMER) else {
+    if info.si_code != libc::SI_TIMER {
+        return;
+    }
+    let Some(stacks) = STACKS.get() else {
         return;
     };
     // SAFETY: a signal of a timer has an overrun count and a value. The count is where other signals have the user id.
-    let (overruns, value) = unsafe { (info.si_uid(), info.si_value()) };
+    let (overruns, timer_value) = unsafe { (info.si_uid(), info.si_value()) };
     let periods = overruns.saturating_add(1);
-    let claim = |slot: &Slot| slot.state.compare_exchange(FREE, WRITING, Acquire, Relaxed);
-    let Some((at, slot)) = SLOTS
-        .iter()
-        .enumerate()
-        .find(|(_, slot)| claim(slot).is_ok())
-    else {
+    let Some((slot_index, slot)) = claim_free_slot() else {
         LOST_PERIODS.fetch_add(periods, Relaxed);
         return;
     };
     // SAFETY: with `SA_SIGINFO` the third argument is a `ucontext_t`. Only the part that the kernel writes is borrowed.
     let registers = registers(unsafe { &(*context.cast::<libc::ucontext_t>()).uc_mcontext });
-    let start = registers[1].wrapping_sub(RED_ZONE_BYTES);
+    let [_, stack_pointer, ..] = registers;
+    let start = stack_pointer.wrapping_sub(RED_ZONE_BYTES);
     // SAFETY: the kernel checks the addresses, and only reads them. `errno` is this thread's, and the interrupted code
     // gets its value back. The raw call is no cancellation point, unlike the C library's `pwrite`.
     let copied = unsafe {
         let errno = libc::__errno_location();
         let saved = *errno;
         let fd = libc::c_long::from(stacks.as_raw_fd());
-        let offset = at * STACK_BYTES;
+        let offset = slot_index * STACK_BYTES;
         let copied = libc::syscall(libc::SYS_pwrite64, fd, start, STACK_BYTES, offset);
         *errno = saved;
         copied
@@ -186,12 +185,24 @@ extern "C" fn handle_signal(_: c_int, info: *mut libc::siginfo_t, context: *mut 
     for (place, value) in slot.registers.iter().zip(registers) {
         place.store(value, Relaxed);
     }
-    let thread_id = i32::try_from(value.sival_ptr.addr()).unwrap_or(0);
+    // `ThreadTimer::start` has stored the thread's id as the value of the timer.
+    let thread_id = i32::try_from(timer_value.sival_ptr.addr()).unwrap_or(0);
     slot.thread_id.store(thread_id, Relaxed);
     slot.periods.store(periods, Relaxed);
     let stack_len = usize::try_from(copied).unwrap_or(0);
     slot.stack_len.store(stack_len, Relaxed);
     slot.state.store(FULL, Release);
+}
+
+/// Changes the first free slot to `WRITING`, and returns it with its index. Uses only atomics, since the signal handler calls it.
+fn claim_free_slot() -> Option<(usize, &'static Slot)> {
+    for (index, slot) in SLOTS.iter().enumerate() {
+        let claimed = slot.state.compare_exchange(FREE, WRITING, Acquire, Relaxed);
+        if claimed.is_ok() {
+            return Some((index, slot));
+        }
+    }
+    None
 }
 
 /// Returns the program counter, the stack pointer, the frame pointer and the link register.
@@ -224,8 +235,10 @@ impl ThreadTimer {
         first_ns: i32,
         period_ns: i32,
     ) -> io::Result<Self> {
-        // Source: Linux include/linux/posix-timers.h `make_thread_cpuclock`, with `CPUCLOCK_SCHED`.
-        let clock = (!thread_id << 3) | 6;
+        // Source: Linux include/linux/posix-timers.h `make_thread_cpuclock`.
+        const CPUCLOCK_PERTHREAD_MASK: i32 = 4;
+        const CPUCLOCK_SCHED: i32 = 2;
+        let clock = (!thread_id << 3) | CPUCLOCK_PERTHREAD_MASK | CPUCLOCK_SCHED;
         // SAFETY: all zeros are valid for these C structures.
         let (mut event, mut times): (libc::sigevent, libc::itimerspec) = unsafe { mem::zeroed() };
         event.sigev_notify = libc::SIGEV_THREAD_ID;

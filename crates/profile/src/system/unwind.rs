@@ -114,7 +114,11 @@ impl Unwinder {
             None => Some(current),
         };
         let return_address = restore(rule.return_offset, frame.lr)? & ADDRESS_MASK;
-        (sp >= frame.sp).then_some(Registers {
+        // The stack grows downwards, so a caller's frame is never below this one.
+        if sp < frame.sp {
+            return None;
+        }
+        Some(Registers {
             // A return address is after its call, and may belong to the next line or function.
             pc: return_address.checked_sub(1)?,
             sp,
@@ -129,7 +133,10 @@ impl Unwinder {
             self.rules.clear();
         }
         *self.rules.entry(address).or_insert_with(|| {
-            let module = self.modules.iter().find(|m| m.code.contains(&address))?;
+            let module = self
+                .modules
+                .iter()
+                .find(|module| module.code.contains(&address))?;
             read_rule(&mut self.context, module.unwind_tables.as_ref()?, address)
         })
     }
@@ -161,19 +168,25 @@ fn read_rule(
     let &CfaRule::RegisterAndOffset { register, offset } = row.cfa() else {
         return None;
     };
-    let saved_at = |register| match row.register(register) {
-        Some(RegisterRule::Offset(offset)) => Some(Some(offset)),
-        None | Some(RegisterRule::SameValue) => Some(None),
-        Some(_) => None,
+    if register != STACK_POINTER && register != FRAME_POINTER {
+        return None;
+    }
+    let fp_offset = match row.register(FRAME_POINTER) {
+        Some(RegisterRule::Offset(offset)) => Some(offset),
+        _ => None,
     };
-    [STACK_POINTER, FRAME_POINTER]
-        .contains(&register)
-        .then_some(Rule {
-            uses_fp: register == FRAME_POINTER,
-            sp_offset: offset,
-            fp_offset: saved_at(FRAME_POINTER).flatten(),
-            return_offset: saved_at(RETURN_ADDRESS)?,
-        })
+    let return_offset = match row.register(RETURN_ADDRESS) {
+        Some(RegisterRule::Offset(offset)) => Some(offset),
+        // The return address is still in the link register.
+        None | Some(RegisterRule::SameValue) => None,
+        Some(_) => return None,
+    };
+    Some(Rule {
+        uses_fp: register == FRAME_POINTER,
+        sp_offset: offset,
+        fp_offset,
+        return_offset,
+    })
 }
 
 #[cfg(test)]

@@ -182,6 +182,7 @@ impl ApiServer {
                 registry: registry.clone(),
                 sockets,
                 pending_handshakes: pending_handshakes.clone(),
+                // Only the first thread gets the acceptor.
                 acceptor: acceptor.take(),
                 http_options: Arc::default(),
                 release_memory: || {},
@@ -198,13 +199,16 @@ impl ApiServer {
     /// Sets the memory for receive windows beyond the initial ones. With less than 128 MiB, these are smaller too.
     #[doc(hidden)]
     pub fn set_window_budget(&mut self, bytes: usize) {
-        let mut shared = None;
+        let Some(first) = self.workers.first() else {
+            return;
+        };
+        // All threads share one set of budgets. The budget for responses stays as it is.
+        let budgets = ServerBudgets {
+            responses: first.budgets.responses.clone(),
+            ..ServerBudgets::new(&first.options, bytes)
+        };
         for worker in &mut self.workers {
-            let new = || ServerBudgets {
-                responses: worker.budgets.responses.clone(),
-                ..ServerBudgets::new(&worker.options, bytes)
-            };
-            worker.budgets = shared.get_or_insert_with(new).clone();
+            worker.budgets = budgets.clone();
         }
     }
 
@@ -261,7 +265,7 @@ impl ConnectionThread {
         self.run_timed(make, |_| {})
     }
 
-    /// Does the same, and calls `on_turn` after each turn of the thread.
+    /// Serves connections as [`ConnectionThread::run`] does, and calls `on_turn` after each turn of the thread.
     ///
     /// # Errors
     ///
@@ -382,13 +386,13 @@ async fn serve_connection<S: Service>(
         _ = stop.wait_for(|stop| *stop) => return,
     };
     drop(evicted);
-    let (io, (protocol, first)) = match detected {
+    let (io, (protocol, first_bytes)) = match detected {
         Ok(Some(detected)) => detected,
         Ok(None) => return,
         Err(_) => return log_close(HANDSHAKE_TOO_LONG),
     };
     let client = Rc::new(ConnectionInfo::new(&io, remote, traffic));
-    let io = Rewind::new(first.freeze(), io);
+    let io = Rewind::new(first_bytes.freeze(), io);
     // The boxes keep each connection from paying for the state of the other protocol.
     match protocol {
         Protocol::Http1 if client.traffic == Traffic::Grpc => {
@@ -447,7 +451,7 @@ async fn accept(
         return;
     };
     let mut pause = ACCEPT_PAUSE_MIN;
-    let mut next: usize = 0;
+    let mut next_thread: usize = 0;
     loop {
         let incoming = match listener.accept().await {
             Ok(incoming) => incoming,
@@ -470,30 +474,41 @@ async fn accept(
                 "too many connections; raise the open file limit (ulimit -n)",
             );
         }
-        let permit = loop {
-            if limit.available_permits() == 0 {
-                pending_handshakes.close_oldest();
-            }
-            match tokio::time::timeout(PERMIT_POLL_INTERVAL, limit.clone().acquire_owned()).await {
-                Ok(Ok(permit)) => break permit,
-                Ok(Err(_)) => return,
-                Err(_) => {}
-            }
+        let Some(permit) = wait_for_permit(&limit, &pending_handshakes).await else {
+            return;
         };
-        next = next.wrapping_add(1);
-        if !dispatch(&queues, next, (incoming, traffic, permit)) {
+        next_thread = next_thread.wrapping_add(1);
+        if !dispatch(&queues, next_thread, (incoming, traffic, permit)) {
             log.closed(remote, "too many new connections are waiting for a thread");
+        }
+    }
+}
+
+/// Waits until the connection limit admits another connection, and meanwhile closes old connections whose protocol is not
+/// known yet. Returns `None` if the semaphore is closed.
+async fn wait_for_permit(
+    limit: &Arc<Semaphore>,
+    pending_handshakes: &PendingHandshakes,
+) -> Option<OwnedSemaphorePermit> {
+    loop {
+        if limit.available_permits() == 0 {
+            pending_handshakes.close_oldest();
+        }
+        let acquire = limit.clone().acquire_owned();
+        if let Ok(acquired) = tokio::time::timeout(PERMIT_POLL_INTERVAL, acquire).await {
+            return acquired.ok();
         }
     }
 }
 
 /// Sends a socket to the next thread whose queue has room. If all queues are full, the socket is closed: the threads
 /// are overloaded, and the accepting thread must not wait since it serves connections too. Returns false then.
-fn dispatch(queues: &[mpsc::Sender<Accepted>], next: usize, mut accepted: Accepted) -> bool {
-    for at in 0..queues.len() {
-        match queues[(next + at) % queues.len()].try_send(accepted) {
+fn dispatch(queues: &[mpsc::Sender<Accepted>], next_thread: usize, mut accepted: Accepted) -> bool {
+    for offset in 0..queues.len() {
+        let queue = &queues[(next_thread + offset) % queues.len()];
+        match queue.try_send(accepted) {
             Ok(()) => return true,
-            Err(TrySendError::Full(back) | TrySendError::Closed(back)) => accepted = back,
+            Err(TrySendError::Full(unsent) | TrySendError::Closed(unsent)) => accepted = unsent,
         }
     }
     false

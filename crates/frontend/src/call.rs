@@ -94,14 +94,16 @@ impl Call {
         self.responds_at_once = is_unary;
     }
 
-    /// Notes the client's library, unless an earlier call of the connection has done that.
+    /// Records the client's `user-agent`, truncated to [`LIBRARY_BYTES_MAX`], unless an earlier call of the connection has.
     pub(crate) fn note_library<'a>(&self, user_agent: impl FnOnce() -> Option<&'a [u8]>) {
-        if let Some(connection) = &self.connection {
-            connection.library.get_or_init(|| {
-                let text = user_agent().unwrap_or_default();
-                String::from_utf8_lossy(&text[..text.len().min(LIBRARY_BYTES_MAX)]).into()
-            });
-        }
+        let Some(connection) = &self.connection else {
+            return;
+        };
+        connection.library.get_or_init(|| {
+            let text = user_agent().unwrap_or_default();
+            let kept_len = text.len().min(LIBRARY_BYTES_MAX);
+            String::from_utf8_lossy(&text[..kept_len]).into()
+        });
     }
 
     /// Returns the `user-agent` of the client; empty if it is unknown.
@@ -150,10 +152,10 @@ impl Call {
     /// Returns the memory usage of the connection's large responses, or `None` for a call that does not count there.
     #[doc(hidden)]
     pub fn usage(&self) -> Option<&Arc<ConnectionUsage>> {
-        let connection = self
-            .connection
-            .as_ref()
-            .filter(|_| !self.has_reserved_memory)?;
+        if self.has_reserved_memory {
+            return None;
+        }
+        let connection = self.connection.as_ref()?;
         Some(connection.unsent.connection_usage())
     }
 
@@ -192,7 +194,9 @@ impl Call {
     /// Safe.
     #[doc(hidden)]
     pub async fn wait_for_reader(&self) {
-        if let Some(connection) = self.connection.as_ref().filter(|_| self.responds_at_once) {
+        if self.responds_at_once
+            && let Some(connection) = &self.connection
+        {
             let mut waiter = None;
             poll_fn(|cx| connection.unsent.poll_calls_resumed(cx, &mut waiter)).await;
         }

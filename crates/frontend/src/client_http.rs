@@ -140,15 +140,19 @@ impl<S: Service> ClientHttp<S> {
         client
             .new_call(Metadata::default())
             .note_library(user_agent);
-        let mut routes = self.service.http_routes().iter();
-        if let Some(route) = routes.find(|route| route.0.serves(head.uri.path()))
-            && (head.method != hyper::Method::OPTIONS || !route.0.allows_cors())
-        {
-            let mut response = route.0.respond(route_request(&head, body, client)).await;
-            if route.0.allows_cors() {
-                self.allow_origin(&head.headers, response.headers_mut());
+        let path = head.uri.path();
+        let is_preflight = head.method == hyper::Method::OPTIONS;
+        let mut routes = self.service.http_routes().iter().map(|route| &route.0);
+        if let Some(route) = routes.find(|route| route.serves(path)) {
+            // For a route that allows CORS, a preflight request is answered below.
+            let is_cors_preflight = is_preflight && route.allows_cors();
+            if !is_cors_preflight {
+                let mut response = route.respond(route_request(&head, body, client)).await;
+                if route.allows_cors() {
+                    self.allow_origin(&head.headers, response.headers_mut());
+                }
+                return response;
             }
-            return response;
         }
         let mut request = http1::to_http_request(&head);
         if let Some(path) = request.path.strip_prefix(BETA_PREFIX) {
@@ -158,12 +162,12 @@ impl<S: Service> ClientHttp<S> {
         // The preflight request of a browser never has the token of the request that follows.
         if is_gateway
             && self.has_unused_common_name(client.info())
-            && head.method != hyper::Method::OPTIONS
+            && !is_preflight
             && !gateway::has_credentials(&request.path, &head.headers)
         {
             return http1::respond(plain_error(400, COMMON_NAME_IGNORED), false);
         }
-        let mut response = if &*request.method == "OPTIONS" {
+        let mut response = if is_preflight {
             Response::new(HttpBody::full(""))
         } else if let Some(redirection) = self.redirect(&request) {
             http1::respond(redirection, false)
@@ -204,22 +208,20 @@ impl<S: Service> ClientHttp<S> {
 
     /// Adds the CORS header fields to the response if all origins are allowed, or if that of the request is.
     fn allow_origin(&self, request: &HeaderMap, response: &mut HeaderMap) {
-        let any = HeaderValue::from_static("*");
-        let is_any = allows(&self.options.cors, "*");
-        let origin = if is_any {
-            Some(&any)
+        let allowed_origin = if allows(&self.options.cors, "*") {
+            HeaderValue::from_static("*")
         } else {
-            request.get(ORIGIN)
-        };
-        let is_allowed = |origin: &&HeaderValue| {
-            let origin = origin.to_str();
-            is_any || origin.is_ok_and(|origin| allows(&self.options.cors, origin))
-        };
-        if let Some(origin) = origin.filter(is_allowed) {
-            response.insert("access-control-allow-origin", origin.clone());
-            for (name, value) in CORS {
-                response.insert(name, HeaderValue::from_static(value));
+            let Some(origin) = request.get(ORIGIN) else {
+                return;
+            };
+            match origin.to_str() {
+                Ok(name) if allows(&self.options.cors, name) => origin.clone(),
+                _ => return,
             }
+        };
+        response.insert("access-control-allow-origin", allowed_origin);
+        for (name, value) in CORS {
+            response.insert(name, HeaderValue::from_static(value));
         }
     }
 }
@@ -251,12 +253,12 @@ fn route_request<'a>(
 fn host_name(headers: &HeaderMap) -> &str {
     let host = headers.get(HOST).and_then(|host| host.to_str().ok());
     let host = host.unwrap_or("");
-    if let Some((address, _)) = host
-        .strip_prefix('[')
-        .and_then(|host| host.split_once("]:"))
+    if let Some(bracketed) = host.strip_prefix('[')
+        && let Some((ipv6_address, _port)) = bracketed.split_once("]:")
     {
-        return address;
+        return ipv6_address;
     }
+    // A host with several colons is an IPv6 address without a port.
     match host.split_once(':') {
         Some((name, port)) if !port.contains(':') => name,
         _ => host,

@@ -29,12 +29,13 @@ struct Events {
 }
 
 impl Events {
-    /// Returns the count for a line, if one is due.
+    /// Returns and resets the count if a line is due, and schedules the next line.
     fn take_due(&mut self, now: Instant) -> Option<usize> {
-        (self.count > 0 && now >= self.next_line).then(|| {
-            self.next_line = now + LINE_INTERVAL;
-            std::mem::take(&mut self.count)
-        })
+        if self.count == 0 || now < self.next_line {
+            return None;
+        }
+        self.next_line = now + LINE_INTERVAL;
+        Some(std::mem::take(&mut self.count))
     }
 }
 
@@ -47,6 +48,7 @@ impl CloseLog {
         self.add((WAITING, reason), remote, 1);
     }
 
+    /// Counts events of a `kind`, which is a message with its reason, and writes the lines that are due.
     fn add(&self, kind: (&'static str, &'static str), remote: Option<SocketAddr>, count: usize) {
         let mut kinds = self.kinds.borrow_mut();
         let events = kinds.entry(kind).or_insert_with(|| Events {
@@ -63,13 +65,19 @@ impl CloseLog {
     /// Writes the lines that are due. Call it at every tick.
     pub(crate) fn flush(&self) {
         let mut kinds = self.kinds.borrow_mut();
-        for ((message, reason), events) in kinds.iter_mut().filter(|(_, e)| e.count > 0) {
-            if let Some(count) = events.take_due(Instant::now()) {
-                // Go writes the client of a Unix socket in this way.
-                let known = events.remote.filter(|remote| !remote.ip().is_unspecified());
-                let remote = known.map_or("@".to_owned(), |remote| remote.to_string());
-                tracing::warn!(reason, remote, count, "{message}");
+        for ((message, reason), events) in kinds.iter_mut() {
+            if events.count == 0 {
+                continue;
             }
+            let Some(count) = events.take_due(Instant::now()) else {
+                continue;
+            };
+            let remote = match events.remote {
+                Some(remote) if !remote.ip().is_unspecified() => remote.to_string(),
+                // Go writes the client of a Unix socket in this way.
+                _ => "@".to_owned(),
+            };
+            tracing::warn!(reason, remote, count, "{message}");
         }
     }
 }

@@ -20,7 +20,7 @@ struct Slot {
 }
 
 impl Deadlines {
-    /// Adds a deadline.
+    /// Adds a deadline, in a free slot if there is one. Dropping the result removes it.
     pub(crate) fn add(self: &Rc<Self>, at_ms: u64) -> Deadline {
         let mut slots = self.slots.borrow_mut();
         let slot = Slot { at_ms, waker: None };
@@ -34,6 +34,7 @@ impl Deadlines {
                 slots.len() - 1
             }
         };
+        // Before the first deadline, `next_ms` still has its default of 0.
         if slots.len() == 1 || at_ms < self.next_ms.get() {
             self.next_ms.set(at_ms);
         }
@@ -84,7 +85,8 @@ impl Deadline {
             return true;
         }
         let slot = &mut self.deadlines.slots.borrow_mut()[self.key];
-        if !slot.waker.as_ref().is_some_and(|w| w.will_wake(waker)) {
+        let is_registered = slot.waker.as_ref().is_some_and(|old| old.will_wake(waker));
+        if !is_registered {
             slot.waker = Some(waker.clone());
         }
         false

@@ -27,20 +27,20 @@ pub(crate) fn call<S: Service>(
     request: Bytes,
 ) -> UnaryResponse {
     // No other request has a list of messages or strings.
-    let bytes = match method {
+    let decoded_bytes = match method {
         Method::KvTxn => decoded_txn_bytes(&request),
         Method::ClusterMemberAdd | Method::ClusterMemberUpdate => {
             request.len().saturating_mul(STRING_LIST_FACTOR)
         }
         _ => 0,
     };
-    if bytes <= FREE_BYTES {
+    if decoded_bytes <= FREE_BYTES {
         return service.unary_call(method, call, request);
     }
     let service = service.clone();
     let quota = quota.clone();
     UnaryResponse::later(async move {
-        let _memory = quota.take_decoded(bytes * WORK_FACTOR).await?;
+        let _memory = quota.take_decoded(decoded_bytes * WORK_FACTOR).await?;
         service.unary_call(method, call, request).wait().await
     })
 }

@@ -92,8 +92,8 @@ pub(crate) async fn serve_client<S, T>(
     let answer = async |request: hyper::Request<RequestBody>| {
         let fields = request.headers().iter();
         let bytes = header_bytes(fields.map(|(name, value)| name.as_str().len() + value.len()));
-        // A usual header counts nothing, so that health checks are never refused.
-        let Some(_header) = thread.begin_stream(bytes / CALL_BYTES, 0) else {
+        // A large header counts as several calls. A usual one counts nothing, so that health checks are never refused.
+        let Some(_header_guard) = thread.begin_stream(bytes / CALL_BYTES, 0) else {
             let status = client.requests().refuse(TOO_MANY_CALLS);
             return respond(plain_error(429, status.message()), false);
         };
@@ -163,7 +163,13 @@ where
 {
     loop {
         let served = Box::pin(run_hyper(io.clone(), &answer, &mut stop)).await;
-        let (read_ahead, wait) = served.map_err(|error| log_error(log, &error)).ok()?;
+        let (read_ahead, wait) = match served {
+            Ok(served) => served,
+            Err(error) => {
+                log_error(log, &error);
+                return None;
+            }
+        };
         let Some(wait) = wait else {
             return Some(read_ahead);
         };
@@ -237,21 +243,22 @@ where
         .max_headers(HEADERS_MAX)
         .half_close(true)
         .serve_connection(TokioIo::new(io), handler);
-    let busy = poll_fn(|cx| match Pin::new(&mut connection).poll(cx) {
+    let until_wait = poll_fn(|cx| match Pin::new(&mut connection).poll(cx) {
         Poll::Ready(ended) => Poll::Ready(ended.map(|()| None)),
         Poll::Pending => match progress.take_wait() {
             Some(wait) => Poll::Ready(Ok(Some(wait))),
             None => Poll::Pending,
         },
     });
-    let ended = tokio::select! {
+    let outcome = tokio::select! {
         biased;
-        ended = busy => Some(ended),
+        outcome = until_wait => Some(outcome),
         _ = stop.wait_for(|stop| *stop) => None,
     };
-    let wait = match ended {
-        Some(ended) => ended?,
+    let wait = match outcome {
+        Some(outcome) => outcome?,
         None => {
+            // The server stops, so hyper only finishes the request in progress.
             Pin::new(&mut connection).graceful_shutdown();
             (&mut connection).await?;
             None
@@ -266,10 +273,12 @@ where
 /// Source: RFC 9112, section 7.1.
 async fn write_chunks(mut io: impl AsyncWrite + Unpin, mut body: HttpBody) -> io::Result<()> {
     while let Some(frame) = body.frame().await {
-        let data = frame.map_err(io::Error::other)?.into_data();
-        let Some(data) = data.ok().filter(|data| !data.is_empty()) else {
+        let frame = frame.map_err(io::Error::other)?;
+        let data = frame.into_data().unwrap_or_default();
+        // An empty chunk would end the response.
+        if data.is_empty() {
             continue;
-        };
+        }
         let chunk_len = body.take_line_len().unwrap_or(data.len());
         let mut chunk = ChunkWriter::new(chunk_len, data).map_err(io::Error::other)?;
         // The writer takes the remaining frames of the chunk from the body.
@@ -344,24 +353,30 @@ pub(crate) fn may_compress(head: &Parts) -> bool {
 ///
 /// Source: client_golang v1.23.2 prometheus/promhttp/http.go `negotiateEncodingWriter`.
 fn prefers_gzip(headers: &HeaderMap) -> bool {
-    let header = headers.get_all(ACCEPT_ENCODING).iter();
-    let encodings: Vec<(&str, f32)> = header
+    let fields = headers.get_all(ACCEPT_ENCODING).iter();
+    let encodings: Vec<(&str, f32)> = fields
         .filter_map(|value| value.to_str().ok())
         .flat_map(|value| value.split(','))
-        .map(|wish| {
-            let (name, parameters) = wish.split_once(';').unwrap_or((wish, ""));
-            let weight = parameters.trim().strip_prefix("q=");
-            let weight = weight.map_or(Ok(1.0), str::parse).unwrap_or(0.0);
-            (name.trim(), weight)
-        })
+        .map(parse_encoding)
         .collect();
-    let weight = |offer: &str| {
-        let wanted = encodings
+    let weight_of = |offer: &str| {
+        let matching = encodings
             .iter()
             .filter(|(name, _)| *name == offer || *name == "*");
-        wanted.map(|(_, weight)| *weight).fold(0.0, f32::max)
+        matching.map(|(_, weight)| *weight).fold(0.0, f32::max)
     };
-    weight(gzip::NAME) > weight("identity")
+    weight_of(gzip::NAME) > weight_of("identity")
+}
+
+/// Splits an item of `Accept-Encoding`, such as `gzip;q=0.5`, into its name and weight. The weight is 1 if it is missing, and 0
+/// if it is malformed.
+fn parse_encoding(item: &str) -> (&str, f32) {
+    let (name, parameters) = item.split_once(';').unwrap_or((item, ""));
+    let weight = match parameters.trim().strip_prefix("q=") {
+        Some(weight) => weight.parse().unwrap_or(0.0),
+        None => 1.0,
+    };
+    (name.trim(), weight)
 }
 
 /// Converts the response of a service to hyper's type. With `may_compress`, a body with status 200 is gzipped.

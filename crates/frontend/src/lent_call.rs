@@ -29,6 +29,7 @@ impl Call {
     #[doc(hidden)]
     pub fn resume(metadata: Metadata) -> Self {
         let lent = LENT.with_borrow_mut(|lent| {
+            // An anonymous copy stays lent, so that later calls still count towards the connection.
             let anonymous = lent.as_ref()?.anonymous();
             lent.replace(anonymous)
         });

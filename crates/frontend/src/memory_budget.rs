@@ -162,8 +162,11 @@ impl ConnectionUsage {
     /// free memory in the server; slow readers lose their responses meanwhile.
     pub async fn reserve(self: &Arc<Self>, kib: u32) -> Result<MemoryPermit, Status> {
         let budget = &*self.budget;
-        // With all of the budget, it would wait for every slow reader, and every other read would wait for it.
-        let kib = kib.min((budget.kib / 4 * 3).max(1));
+        // A response takes at most three quarters of the budget. With all of it, it would wait for every slow reader, and every
+        // other read would wait for it.
+        let response_kib_max = (budget.kib / 4 * 3).max(1);
+        let kib = kib.min(response_kib_max);
+        // While this guard exists, slow readers may lose their responses.
         let mut waiting = None;
         loop {
             let turn = self.turn.lock().await;
@@ -180,6 +183,7 @@ impl ConnectionUsage {
                 let permit = permit.map_err(|_| Status::STOPPED)?;
                 return Ok(MemoryPermit::new(permit, self.clone()));
             }
+            // A large reservation polls, because it would hold up the small ones behind it in the queue.
             if let Ok(permit) = budget.free.clone().try_acquire_many_owned(kib) {
                 return Ok(MemoryPermit::new(permit, self.clone()));
             }
@@ -241,11 +245,14 @@ impl MemoryPermit {
 
     /// Releases the memory beyond `bytes`.
     pub fn shrink(&mut self, bytes: usize) {
-        let excess = self.permit.num_permits().checked_sub(kib(bytes) as usize);
-        if let Some(permit) = excess.and_then(|excess| self.permit.split(excess)) {
+        let Some(excess_kib) = self.permit.num_permits().checked_sub(kib(bytes) as usize) else {
+            return;
+        };
+        if let Some(excess) = self.permit.split(excess_kib) {
+            // Dropping it as a `MemoryPermit` also subtracts it from the connection's usage.
             drop(Self {
                 guard: Default::default(),
-                permit,
+                permit: excess,
                 spare: None,
                 usage: self.usage.clone(),
             });

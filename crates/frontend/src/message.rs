@@ -139,9 +139,12 @@ impl Message {
     /// buffer is shorter than [`Message::wire_len`].
     pub fn to_wire(&self) -> Bytes {
         let mut all = BytesMut::with_capacity(self.wire_len);
-        let pieces = self.remainder.as_ref().and_then(|r| r.read_all().ok());
-        let rest = pieces.iter().flatten().flat_map(|piece| &piece.chunks);
-        for chunk in self.chunks.iter().chain(rest) {
+        let pieces = match &self.remainder {
+            Some(remainder) => remainder.read_all().unwrap_or_default(),
+            None => Vec::new(),
+        };
+        let remainder_chunks = pieces.iter().flat_map(|piece| &piece.chunks);
+        for chunk in self.chunks.iter().chain(remainder_chunks) {
             let (own, shared) = chunk.parts();
             all.extend_from_slice(own);
             all.extend_from_slice(shared);
@@ -285,8 +288,10 @@ impl MessageBuilder {
     /// see [`Message::check_size`].
     pub fn begin(&mut self, body_len: usize) {
         self.longest = self.longest.max(body_len);
+        let wire_body_len = u32::try_from(body_len).unwrap_or(u32::MAX);
+        // The first byte, the flag for compression, stays 0.
         let mut prefix = [0; PREFIX_BYTES];
-        prefix[1..].copy_from_slice(&u32::try_from(body_len).unwrap_or(u32::MAX).to_be_bytes());
+        prefix[1..].copy_from_slice(&wire_body_len.to_be_bytes());
         self.put_slice(&prefix);
         self.announced += PREFIX_BYTES + body_len;
         self.count += 1;
@@ -317,16 +322,14 @@ impl MessageBuilder {
         } else {
             COPY_MAX_BYTES
         };
-        let copied = |len| {
-            if len <= copy_max {
-                OWN_BYTES_MAX + len
-            } else {
-                0
-            }
-        };
+        // Each copied field also needs room for its tag and length.
+        let copied_bytes: usize = shared_lens
+            .filter(|len| *len <= copy_max)
+            .map(|len| OWN_BYTES_MAX + len)
+            .sum();
         Self {
             copy_max,
-            ..Self::with_capacity(fixed + shared_lens.map(copied).sum::<usize>())
+            ..Self::with_capacity(fixed + copied_bytes)
         }
     }
 
@@ -342,19 +345,7 @@ impl MessageBuilder {
 
     /// Appends a length-delimited field. Long content is referenced instead of copied.
     pub fn append_shared_field(&mut self, tag: u8, content: &Bytes) {
-        let mut own = [tag, 0, 0, 0, 0, 0, 0];
-        let mut own_len = 1;
-        let mut len = content.len();
-        // The length always fits: a field of 4 GiB would not fit a message.
-        while own_len < OWN_BYTES_MAX {
-            let [low, ..] = len.to_le_bytes();
-            len >>= 7;
-            own[own_len] = if len == 0 { low & 0x7f } else { low | 0x80 };
-            own_len += 1;
-            if len == 0 {
-                break;
-            }
-        }
+        let (own, own_len) = encode_field_header(tag, content.len());
         if content.len() <= self.copy_max {
             self.put_slice(&own[..own_len]);
             self.put_slice(content);
@@ -421,6 +412,30 @@ impl MessageBuilder {
     pub fn copied_len(len: usize) -> usize {
         if len <= COPY_MAX_BYTES { len } else { 0 }
     }
+}
+
+/// Encodes the tag and the varint length of a length-delimited field. Returns a buffer and the number of bytes used in it.
+fn encode_field_header(tag: u8, mut len: usize) -> ([u8; OWN_BYTES_MAX], usize) {
+    const CONTINUES: u8 = 0x80;
+    let mut header = [0; OWN_BYTES_MAX];
+    header[0] = tag;
+    let mut header_len = 1;
+    // The length always fits: a field of 4 GiB would not fit a message.
+    while header_len < OWN_BYTES_MAX {
+        // Each byte has seven bits of the length, the lowest first.
+        let [low, ..] = len.to_le_bytes();
+        len >>= 7;
+        header[header_len] = if len == 0 {
+            low & !CONTINUES
+        } else {
+            low | CONTINUES
+        };
+        header_len += 1;
+        if len == 0 {
+            break;
+        }
+    }
+    (header, header_len)
 }
 
 #[cfg(test)]

@@ -17,10 +17,10 @@ const COPY_MAX_BYTES: usize = 8 * 1024;
 
 /// Returns the message in a request's body, if the body is exactly one uncompressed message.
 pub(crate) fn only_message(body: &[u8]) -> Option<&[u8]> {
-    let ([0, len @ ..], message) = body.split_first_chunk::<PREFIX_BYTES>()? else {
-        return None;
-    };
-    (u32::try_from(message.len()) == Ok(u32::from_be_bytes(*len))).then_some(message)
+    let (prefix, message) = body.split_first_chunk::<PREFIX_BYTES>()?;
+    let [compression_flag, length @ ..] = *prefix;
+    let has_announced_length = u32::try_from(message.len()) == Ok(u32::from_be_bytes(length));
+    (compression_flag == 0 && has_announced_length).then_some(message)
 }
 
 /// Assembles messages from the data frames of one stream.
@@ -105,11 +105,11 @@ impl MessageReader {
             if self.rest.is_empty() {
                 return Ok(None);
             }
-            let take = self.rest.len().min(PREFIX_BYTES - self.prefix_len);
-            self.prefix[self.prefix_len..self.prefix_len + take]
-                .copy_from_slice(&self.rest[..take]);
-            self.prefix_len += take;
-            self.rest.advance(take);
+            let missing = &mut self.prefix[self.prefix_len..];
+            let count = missing.len().min(self.rest.len());
+            missing[..count].copy_from_slice(&self.rest[..count]);
+            self.prefix_len += count;
+            self.rest.advance(count);
         }
         let flag = self.prefix[0];
         let length = self.announced_bytes();
@@ -135,9 +135,12 @@ impl MessageReader {
             }
             return Some(message);
         }
-        let take = self.rest.len().min(length - self.body.len());
-        self.body.extend_from_slice(&self.rest.split_to(take));
-        (self.body.len() == length).then(|| std::mem::take(&mut self.body).freeze())
+        let count = self.rest.len().min(length - self.body.len());
+        self.body.extend_from_slice(&self.rest.split_to(count));
+        if self.body.len() < length {
+            return None;
+        }
+        Some(std::mem::take(&mut self.body).freeze())
     }
 
     /// Decompresses a message if its flag is set.

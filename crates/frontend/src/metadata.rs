@@ -102,7 +102,8 @@ pub(crate) fn parse_timeout_ms(value: &[u8]) -> Result<u64, String> {
         }
         count = count * 10 + u128::from(digit - b'0');
     }
-    Ok(u64::try_from((count * unit_ns).div_ceil(1_000_000)).unwrap_or(u64::MAX))
+    let timeout_ms = (count * unit_ns).div_ceil(1_000_000);
+    Ok(u64::try_from(timeout_ms).unwrap_or(u64::MAX))
 }
 
 /// Encodes an error message for the `grpc-message` trailer.
@@ -110,13 +111,13 @@ pub(crate) fn parse_timeout_ms(value: &[u8]) -> Result<u64, String> {
 /// **Shape**: printable ASCII except `%` is unchanged; every other byte of the UTF-8 text becomes `%XX` in upper-case
 /// hexadecimal.
 pub(crate) fn encode_grpc_message(message: &str) -> std::borrow::Cow<'_, str> {
-    let plain = |b: u8| (b' '..=b'~').contains(&b) && b != b'%';
-    if message.bytes().all(plain) {
+    let is_plain = |byte: u8| (b' '..=b'~').contains(&byte) && byte != b'%';
+    if message.bytes().all(is_plain) {
         return message.into();
     }
     let mut out = String::with_capacity(message.len() + 16);
     for byte in message.bytes() {
-        if plain(byte) {
+        if is_plain(byte) {
             out.push(char::from(byte));
         } else {
             // Writing to a string cannot fail.

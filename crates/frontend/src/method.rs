@@ -153,12 +153,13 @@ impl Method {
         if let Some(method) = Self::of_path(path) {
             return MethodLookup::Found(method);
         }
-        match split(path) {
-            None => MethodLookup::Malformed,
-            Some((service, method)) if Self::ALL.iter().any(|m| m.service() == service) => {
-                MethodLookup::UnknownMethod { service, method }
-            }
-            Some((service, _)) => MethodLookup::UnknownService(service),
+        let Some((service, method)) = split(path) else {
+            return MethodLookup::Malformed;
+        };
+        if Self::ALL.iter().any(|known| known.service() == service) {
+            MethodLookup::UnknownMethod { service, method }
+        } else {
+            MethodLookup::UnknownService(service)
         }
     }
 }

@@ -28,8 +28,10 @@ use crate::status::Status;
 const CONNECTIONS_MAX: usize = 256;
 /// Time that a connection has to finish its request after it was told to close for another.
 const EVICTION_GRACE: Duration = Duration::from_secs(1);
-/// Shortest and longest time between two ticks of the service, in milliseconds.
-const TICK_MS: (u64, u64) = (100, 1_000);
+/// Shortest time between two ticks of the service, in milliseconds.
+const TICK_MS_MIN: u64 = 100;
+/// Longest time between two ticks of the service, in milliseconds.
+const TICK_MS_MAX: u64 = 1_000;
 /// Pause after a failed accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -97,11 +99,10 @@ impl MetricsListener {
                 let now_ms = self.clock.now_ms();
                 service.tick(now_ms);
                 open.log.flush();
-                let pause_ms = service
-                    .0
-                    .next_tick_ms(now_ms)
+                let next_tick_ms = service.0.next_tick_ms(now_ms);
+                let pause_ms = next_tick_ms
                     .saturating_sub(now_ms)
-                    .clamp(TICK_MS.0, TICK_MS.1);
+                    .clamp(TICK_MS_MIN, TICK_MS_MAX);
                 tokio::select! {
                     () = tokio::time::sleep(Duration::from_millis(pause_ms)) => {}
                     _ = stopped.wait_for(|stop| *stop) => return,
@@ -132,10 +133,10 @@ impl OpenConnections {
     /// Adds a connection. The returned receiver becomes true when the connection must close.
     fn add(&self, remote: Option<SocketAddr>) -> watch::Receiver<bool> {
         let mut senders = self.stop_senders.borrow_mut();
-        senders.retain(|(end, _)| !end.is_closed());
-        let (end, ended) = watch::channel(false);
-        senders.push_back((end, remote));
-        ended
+        senders.retain(|(sender, _)| !sender.is_closed());
+        let (sender, must_close) = watch::channel(false);
+        senders.push_back((sender, remote));
+        must_close
     }
 
     /// Tells the oldest connection to close after its request in progress.
@@ -167,22 +168,23 @@ async fn accept<S: Service>(listener: Listener, service: Rc<S>, open: Rc<OpenCon
         let Ok(permit) = open.permits.acquire().await else {
             return;
         };
+        // The connection's task returns the permit when it ends.
         permit.forget();
         let service = service.clone();
         let open = open.clone();
         let log = open.log.clone();
         let remote = incoming.remote();
-        let ended = open.add(remote);
-        let mut must_end = ended.clone();
+        let must_close = open.add(remote);
+        let mut evicted = must_close.clone();
         tokio::task::spawn_local(async move {
             let eviction = async {
                 // If nobody tells it to close, the connection ends with the thread at the latest.
-                let _ = must_end.wait_for(|end| *end).await;
+                let _ = evicted.wait_for(|is_evicted| *is_evicted).await;
                 tokio::time::sleep(EVICTION_GRACE).await;
             };
             let serve = async {
                 if let Some(stream) = incoming.establish().await {
-                    http1::serve(stream, service, &ClientLog { log, remote }, ended).await;
+                    http1::serve(stream, service, &ClientLog { log, remote }, must_close).await;
                 }
             };
             tokio::select! {
@@ -218,8 +220,8 @@ impl<S: Service> Service for MetricsOnly<S> {
         if let Some(redirection) = redirect(&request) {
             return Box::pin(async { redirection });
         }
-        let first = request.path.split('/').nth(1).unwrap_or("");
-        if !matches!(first, "metrics" | "health" | "livez" | "readyz") {
+        let first_segment = request.path.split('/').nth(1).unwrap_or("");
+        if !matches!(first_segment, "metrics" | "health" | "livez" | "readyz") {
             return Box::pin(async { not_found() });
         }
         self.0.http(request)

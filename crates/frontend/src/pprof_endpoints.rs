@@ -109,6 +109,7 @@ impl<S: Service> Service for ProfiledService<S> {
         self.inner.stream_call(method, call, inbound, outbound)
     }
 
+    /// Serves the paths under `/debug/pprof/` if profiles are enabled, and passes all others to the inner service.
     fn http(&self, request: HttpRequest) -> LocalBoxFuture<HttpResponse> {
         let Some(command_line) = &self.command_line else {
             return self.inner.http(request);
@@ -188,28 +189,12 @@ async fn serve_profile(
     mut is_stopped: watch::Receiver<bool>,
     release_memory: fn(),
 ) -> HttpResponse {
-    let seconds = match (
-        source,
-        parameter(&request, "seconds").map(str::parse::<u64>),
-    ) {
-        (_, Some(Ok(seconds @ 1..=SECONDS_MAX))) => seconds,
-        (_, Some(Ok(seconds))) if seconds > 0 => {
-            return error(
-                400,
-                &format!("invalid value for \"seconds\" - must be at most {SECONDS_MAX}"),
-            );
-        }
-        (Source::Cpu, _) => CPU_SECONDS,
-        (_, None) => 0,
-        (_, Some(_)) => {
-            return error(
-                400,
-                "invalid value for \"seconds\" - must be a positive integer",
-            );
-        }
+    let seconds = match requested_seconds(source, &request) {
+        Ok(seconds) => seconds,
+        Err(response) => return response,
     };
-    let is_text = parameter(&request, "debug")
-        .is_some_and(|level| level.parse::<i64>().is_ok_and(|level| level != 0));
+    let debug_level = parameter(&request, "debug").and_then(|level| level.parse::<i64>().ok());
+    let is_text = debug_level.is_some_and(|level| level != 0);
     let encode = move |profile: Profile| {
         let body = match is_text {
             true => profile.to_text().into_bytes(),
@@ -237,6 +222,29 @@ async fn serve_profile(
             error(500, &format!("Could not enable CPU profiling: {cause}"))
         }
         (Err(cause), _) => error(500, &format!("Could not collect the profile: {cause}")),
+    }
+}
+
+/// Returns the duration of a profile from the parameter `seconds`, or the response for an invalid value.
+///
+/// If the value is missing, malformed or 0, a CPU profile takes [`CPU_SECONDS`]. A snapshot without the parameter gets 0.
+fn requested_seconds(source: Source, request: &HttpRequest) -> Result<u64, HttpResponse> {
+    let text = parameter(request, "seconds");
+    let seconds = text.and_then(|text| text.parse().ok()).unwrap_or(0);
+    if seconds > SECONDS_MAX {
+        let text = format!("invalid value for \"seconds\" - must be at most {SECONDS_MAX}");
+        return Err(error(400, &text));
+    }
+    if seconds > 0 {
+        return Ok(seconds);
+    }
+    match source {
+        Source::Cpu => Ok(CPU_SECONDS),
+        Source::Snapshot(_) if text.is_none() => Ok(0),
+        Source::Snapshot(_) => Err(error(
+            400,
+            "invalid value for \"seconds\" - must be a positive integer",
+        )),
     }
 }
 

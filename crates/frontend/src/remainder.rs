@@ -66,7 +66,10 @@ impl Pieces {
             unsent.wake_on_release(cx.waker());
             return Poll::Pending;
         }
-        let piece = ready!(self.receiver.poll_recv(cx)).ok_or(WRONG_LENGTH)??;
+        let Some(piece) = ready!(self.receiver.poll_recv(cx)) else {
+            return Poll::Ready(Err(WRONG_LENGTH));
+        };
+        let piece = piece?;
         self.left = self
             .left
             .checked_sub(piece.wire_len())

@@ -89,7 +89,8 @@ impl Pool {
 
     /// Waits for `bytes`, or for the whole pool if it is smaller.
     async fn take(&self, bytes: usize) -> OwnedSemaphorePermit {
-        let kib = u32::try_from(bytes.div_ceil(1024)).map_or(self.kib, |kib| kib.min(self.kib));
+        let wanted_kib = u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX);
+        let kib = wanted_kib.min(self.kib);
         if let Ok(permit) = self.free_kib.clone().try_acquire_many_owned(kib) {
             return permit;
         }
@@ -176,6 +177,7 @@ pub struct RequestQuota {
 }
 
 impl RequestQuota {
+    /// Creates the quota of a connection, whose share is a quarter of the `process` budget, up to [`CONNECTION_BYTES_MAX`].
     pub(crate) fn new(
         process: Arc<RequestBudget>,
         remote: SocketAddr,
@@ -232,21 +234,23 @@ impl RequestQuota {
         }
     }
 
-    /// Waits for the memory of a request. Returns `None` if it is refused.
+    /// Waits for the memory of a request: from the connection's share and the process, or from the reserve once the policy allows
+    /// that. Returns `None` if the request is refused.
     async fn take(self: Rc<Self>, bytes: usize) -> Option<Memory> {
         let _waiter = self.waiters.clone();
-        let in_turn = async {
+        let from_budget = async {
             let share = Some(self.own.pool(bytes).take(bytes).await);
-            (share, self.process.pool(bytes).take(bytes).await)
+            let process = self.process.pool(bytes).take(bytes).await;
+            Memory { share, process }
         };
-        let of_reserve = async {
+        let from_reserve = async {
             self.wait_for(WaitPolicy::UseReserve).await;
             self.process.reserve.take(bytes).await
         };
         tokio::select! {
             biased;
-            (share, process) = in_turn => Some(Memory { share, process }),
-            process = of_reserve => Some(Memory { share: None, process }),
+            memory = from_budget => Some(memory),
+            process = from_reserve => Some(Memory { share: None, process }),
             () = self.wait_for(WaitPolicy::Refuse) => None,
         }
     }
@@ -303,8 +307,12 @@ struct Standstill {
 impl Standstill {
     /// Returns the number of checks in a row at which the counter was unchanged.
     fn check(&mut self, count: u64) -> u32 {
-        let is_unchanged = std::mem::replace(&mut self.count, count) == count;
-        self.checks = self.checks.saturating_add(1) * u32::from(is_unchanged);
+        if count == self.count {
+            self.checks = self.checks.saturating_add(1);
+        } else {
+            self.count = count;
+            self.checks = 0;
+        }
         self.checks
     }
 }
@@ -312,35 +320,49 @@ impl Standstill {
 impl Reservation {
     /// Moves the request to the reserve if others wait and there is room. It leaves the share of its connection too if it gets
     /// no data while others of the connection do, since their clients may be different ones.
-    fn give_way(&mut self, quota: &RequestQuota) {
+    fn move_to_reserve(&mut self, quota: &RequestQuota) {
         let Some(Memory { share, process }) = &mut self.memory else {
             return;
         };
         let pool = quota.process.pool(self.bytes);
         let reserve = &quota.process.reserve.free_kib;
-        let blocks_share = self.silent_checks >= BLOCKING_CHECKS_MAX
-            && self.pieces.checks < BLOCKING_CHECKS_MAX / 2
-            && quota.own.pool(self.bytes).has_waiters();
-        if (pool.has_waiters() || blocks_share)
-            && !Arc::ptr_eq(process.semaphore(), reserve)
+        let is_silent = self.silent_checks >= BLOCKING_CHECKS_MAX;
+        let is_connection_receiving = self.pieces.checks < BLOCKING_CHECKS_MAX / 2;
+        let blocks_share =
+            is_silent && is_connection_receiving && quota.own.pool(self.bytes).has_waiters();
+        let blocks_others = pool.has_waiters() || blocks_share;
+        let mut is_in_reserve = Arc::ptr_eq(process.semaphore(), reserve);
+        if blocks_others
+            && !is_in_reserve
             && let Ok(kib) = u32::try_from(process.num_permits())
-            && let Ok(other) = reserve.clone().try_acquire_many_owned(kib)
+            && let Ok(of_reserve) = reserve.clone().try_acquire_many_owned(kib)
         {
-            *process = other;
+            *process = of_reserve;
+            is_in_reserve = true;
         }
-        share.take_if(|_| blocks_share && Arc::ptr_eq(process.semaphore(), reserve));
+        if blocks_share && is_in_reserve {
+            *share = None;
+        }
     }
 
     /// Counts a check. Returns true if the client has sent nothing for too many of them, and others need the memory.
-    fn check_is_in_the_way(&mut self, quota: &RequestQuota) -> bool {
+    fn check_should_refuse(&mut self, quota: &RequestQuota) -> bool {
         let own = quota.own.pool(self.bytes);
         let process = quota.process.pool(self.bytes);
-        let silent = self.pieces.check(quota.pieces.get());
-        let blocked = self.served.check(process.served.load(Ordering::Relaxed));
+        let connection_silent_checks = self.pieces.check(quota.pieces.get());
+        let unserved_checks = self.served.check(process.served.load(Ordering::Relaxed));
         self.silent_checks = self.silent_checks.saturating_add(1);
-        silent.min(blocked) >= BLOCKING_CHECKS_MAX && process.has_waiters()
-            || silent >= SILENT_CHECKS_MAX && (process.has_waiters() || own.has_waiters())
-            || self.silent_checks > SILENT_CHECKS_MAX && quota.process.reserve.is_half_used()
+        // The connection sends nothing, and no waiting request of the process has got memory meanwhile.
+        let is_pool_stalled = connection_silent_checks.min(unserved_checks) >= BLOCKING_CHECKS_MAX;
+        if is_pool_stalled && process.has_waiters() {
+            return true;
+        }
+        let is_connection_long_silent = connection_silent_checks >= SILENT_CHECKS_MAX;
+        if is_connection_long_silent && (process.has_waiters() || own.has_waiters()) {
+            return true;
+        }
+        let is_request_long_silent = self.silent_checks > SILENT_CHECKS_MAX;
+        is_request_long_silent && quota.process.reserve.is_half_used()
     }
 }
 
@@ -368,7 +390,13 @@ impl RequestPermit {
         if bytes <= FREE_BYTES {
             return Poll::Ready(Ok(()));
         }
-        self.reservation.take_if(|old| old.bytes < bytes);
+        if self
+            .reservation
+            .as_ref()
+            .is_some_and(|old| old.bytes < bytes)
+        {
+            self.reservation = None;
+        }
         let reservation = self.reservation.get_or_insert_with(|| {
             Box::new(Reservation {
                 bytes,
@@ -393,16 +421,22 @@ impl RequestPermit {
         Poll::Ready(Ok(()))
     }
 
-    /// Does the same for a request of unknown size, of which `received_bytes` have arrived and which may have `bytes_max`.
+    /// Reserves memory for a request of unknown size, of which `received_bytes` have arrived and which may have `bytes_max`.
+    /// The reservation grows in steps: none, that of a small request, and `bytes_max`.
     pub(crate) fn poll_reserve_up_to(
         &mut self,
         cx: &mut Context<'_>,
         received_bytes: usize,
         bytes_max: usize,
     ) -> Poll<Result<(), Status>> {
-        let mut steps = [FREE_BYTES, SMALL_BYTES].into_iter();
-        let step = steps.find(|step| received_bytes <= *step);
-        self.poll_reserve(cx, step.unwrap_or(bytes_max).min(bytes_max))
+        let step_bytes = if received_bytes <= FREE_BYTES {
+            FREE_BYTES
+        } else if received_bytes <= SMALL_BYTES {
+            SMALL_BYTES
+        } else {
+            bytes_max
+        };
+        self.poll_reserve(cx, step_bytes.min(bytes_max))
     }
 
     /// Records that a piece of the request has arrived.
@@ -422,8 +456,8 @@ impl RequestPermit {
             let next_check = next_check.get_or_insert_with(|| Box::pin(sleep(CHECK_INTERVAL)));
             ready!(next_check.as_mut().poll(cx));
             next_check.as_mut().reset(Instant::now() + CHECK_INTERVAL);
-            reservation.give_way(&self.quota);
-            if reservation.check_is_in_the_way(&self.quota) {
+            reservation.move_to_reserve(&self.quota);
+            if reservation.check_should_refuse(&self.quota) {
                 return Poll::Ready(self.quota.refuse("incomplete"));
             }
         }

@@ -210,7 +210,9 @@ impl ByteBudget {
     /// Returns true if a call or a stream that has nothing unread waits for the other responses of this connection.
     pub(crate) fn has_waiting_sender(&self) -> bool {
         self.paused_children.borrow().iter().any(|child| {
-            Rc::strong_count(child) > 1 && child.bytes.get() == 0 && child.waker.borrow().is_some()
+            // If only this list refers to the child, its call has ended.
+            let is_alive = Rc::strong_count(child) > 1;
+            is_alive && child.bytes.get() == 0 && child.waker.borrow().is_some()
         })
     }
 
@@ -224,6 +226,7 @@ impl ByteBudget {
             return Poll::Ready(());
         }
         self.has_held_calls.set(true);
+        // An empty budget of its own lets the call wait for the end of the pause as a stream does.
         let waiter = waiter.get_or_insert_with(|| Self::for_stream(self));
         waiter.poll_below(cx, usize::MAX)
     }
@@ -234,21 +237,30 @@ impl ByteBudget {
             self.wake_on_release(cx.waker());
             return Poll::Pending;
         }
-        if let Some(parent) = self.parent.as_deref().filter(|parent| parent.is_paused()) {
+        if let Some(parent) = &self.parent
+            && parent.is_paused()
+        {
             self.wake_on_release(cx.waker());
-            if !self.is_queued.replace(true) {
-                let mut paused = parent.paused_children.borrow_mut();
-                if paused.len() == paused.capacity() {
-                    // Calls may come and go for as long as the pause lasts.
-                    paused.retain(|child| Rc::strong_count(child) > 1);
-                    let len = paused.len();
-                    paused.reserve(len);
-                }
-                paused.push(self.clone());
+            if !self.is_queued.get() {
+                self.is_queued.set(true);
+                parent.add_paused_child(self.clone());
             }
             return Poll::Pending;
         }
         Poll::Ready(())
+    }
+
+    /// Adds a child to those that are woken when the pause ends.
+    fn add_paused_child(&self, child: Rc<Self>) {
+        let mut paused = self.paused_children.borrow_mut();
+        if paused.len() == paused.capacity() {
+            // Calls may come and go for as long as the pause lasts, so the ended ones are removed before the list grows.
+            paused.retain(|child| Rc::strong_count(child) > 1);
+            // Room for as many again keeps these passes rare.
+            let len = paused.len();
+            paused.reserve(len);
+        }
+        paused.push(child);
     }
 
     /// Returns true if no bytes are counted here, and each parent is less than halfway to its hard limit.
@@ -271,10 +283,12 @@ impl ByteBudget {
 
     /// Returns the responses that this connection may make without reserved memory.
     pub(crate) fn room(&self) -> Room {
-        match (self.has_room(), self.bytes.get()) {
-            (true, _) => Room::Enough,
-            (false, ..TINY_RESPONSE_BYTES) => Room::OneTinyResponse,
-            (false, _) => Room::None,
+        if self.has_room() {
+            Room::Enough
+        } else if self.bytes.get() < TINY_RESPONSE_BYTES {
+            Room::OneTinyResponse
+        } else {
+            Room::None
         }
     }
 
@@ -294,7 +308,7 @@ impl ByteBudget {
     /// Registers the task to wake when bytes are released.
     pub(crate) fn wake_on_release(&self, waker: &Waker) {
         let mut slot = self.waker.borrow_mut();
-        if !slot.as_ref().is_some_and(|w| w.will_wake(waker)) {
+        if !slot.as_ref().is_some_and(|old| old.will_wake(waker)) {
             *slot = Some(waker.clone());
         }
     }
@@ -330,8 +344,8 @@ impl ByteBudget {
     /// Stops counting bytes here and in all parents, and wakes the tasks that wait for room.
     fn sub(&self, bytes: usize, is_reserved: bool) {
         let decrease = |cell: &Cell<usize>| {
-            let now = cell.get().checked_sub(bytes);
-            cell.set(now.expect("a permit gives back what it took"));
+            let remaining = cell.get().checked_sub(bytes);
+            cell.set(remaining.expect("a permit gives back what it took"));
         };
         decrease(&self.bytes);
         if !is_reserved {
@@ -360,17 +374,20 @@ impl ByteBudget {
         }
     }
 
+    /// Wakes all paused children, and empties their list.
     fn wake_children(&self) {
         let paused = std::mem::take(&mut *self.paused_children.borrow_mut());
         for child in paused {
             child.is_queued.set(false);
             let waker = child.waker.borrow_mut().take();
-            waker.into_iter().for_each(Waker::wake);
+            if let Some(waker) = waker {
+                waker.wake();
+            }
         }
     }
 
-    /// Wakes all tasks that wait for this budget, unless it is paused and has no calls to let go. This is needed because a pause can also end
-    /// through the parent, which does not wake them.
+    /// Wakes all tasks that wait for this budget if its pause has ended, or has ended for calls that it held back. A pause can
+    /// also end through the parent, which does not wake them.
     pub(crate) fn wake_if_resumed(&self) {
         let has_resumed = match self.pause() {
             Pause::None => true,
@@ -380,7 +397,9 @@ impl ByteBudget {
         if has_resumed {
             self.has_held_calls.set(false);
             let waker = self.waker.borrow_mut().take();
-            waker.into_iter().for_each(Waker::wake);
+            if let Some(waker) = waker {
+                waker.wake();
+            }
             self.wake_children();
         }
     }

@@ -309,11 +309,14 @@ impl ResponseSink {
     /// Safe: the message is sent whole or not at all.
     pub async fn send(&self, message: Message) -> Result<(), Status> {
         let is_small = message.wire_len() <= SMALL_MESSAGE_BYTES;
-        poll_fn(|cx| match self.budget.bytes() {
-            0 if is_small => Poll::Ready(()),
-            _ => self.poll_ready(cx),
-        })
-        .await;
+        let poll_room = |cx: &mut Context<'_>| {
+            // A small message ignores a pause of the connection if its own stream has nothing unread.
+            if is_small && self.budget.bytes() == 0 {
+                return Poll::Ready(());
+            }
+            self.poll_ready(cx)
+        };
+        poll_fn(poll_room).await;
         self.send_now(message)
     }
 

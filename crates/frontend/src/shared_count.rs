@@ -20,10 +20,11 @@ impl SharedCount {
         Self { sum, published }
     }
 
-    /// Sets the count of this thread.
+    /// Sets the count of this thread. The other threads see it only if it has changed by `STEP_BYTES`, or has dropped to 0.
     pub fn set(&self, bytes: usize) {
         let published = self.published.get();
-        if bytes.abs_diff(published) >= STEP_BYTES || bytes == 0 && published > 0 {
+        let has_dropped_to_zero = bytes == 0 && published > 0;
+        if bytes.abs_diff(published) >= STEP_BYTES || has_dropped_to_zero {
             self.published.set(bytes);
             // The addition wraps, and so subtracts if the count has fallen.
             let change = bytes.wrapping_sub(published);

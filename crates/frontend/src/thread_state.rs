@@ -159,11 +159,13 @@ impl ThreadState {
 
     /// Returns the time at which the thread needs the tick after the one at `ticked_ms`, as far as it knows now.
     pub(crate) fn next_tick_ms(&self, ticked_ms: u64) -> u64 {
-        let idle_ms = match self.unsent.bytes() {
-            _ if self.now_ms.has_reads() => INSPECT_MS,
-            0 if ticked_ms >= self.connected_ms.get() + UNUSED_TICK_MS => UNUSED_TICK_MS,
-            0 => IDLE_TICK_MS,
-            _ => INSPECT_MS,
+        let is_active = self.now_ms.has_reads() || self.unsent.bytes() > 0;
+        let idle_ms = if is_active {
+            INSPECT_MS
+        } else if ticked_ms >= self.connected_ms.get() + UNUSED_TICK_MS {
+            UNUSED_TICK_MS
+        } else {
+            IDLE_TICK_MS
         };
         let due_ms = self.deadlines.next_ms().min(self.flush_due_ms.get());
         due_ms.min(ticked_ms + idle_ms)
@@ -171,11 +173,11 @@ impl ThreadState {
 
     /// Takes memory back from clients that read too slowly, and checks the keep-alive and the timeouts of all connections.
     fn inspect_connections(&self, now_ms: u64) {
-        let large = &self.budgets.responses;
+        let large_responses = &self.budgets.responses;
         let is_half_unread = self.unsent.total_bytes() >= self.budgets.unsent_max_bytes / 2;
         let memory = MemoryPressure {
-            is_short: large.is_low() || is_half_unread,
-            slow_limit: large.slow_reader_limit(),
+            is_short: large_responses.is_low() || is_half_unread,
+            slow_limit: large_responses.slow_reader_limit(),
         };
         self.for_each_connection(|connection| connection.inspect(now_ms, &self.options, memory));
     }
@@ -250,12 +252,14 @@ impl ThreadState {
         let streams = self.streams.get();
         let of_others = self.shared_streams.of_others() / STREAM_BYTES;
         let free = self.budgets.streams_max.saturating_sub(streams + of_others);
+        // A connection with many calls is refused while there is still room for those of others.
         let needed = weight * (1 + own_calls / OWN_CALLS_PER_FREE);
-        (needed <= free).then(|| {
-            self.set_streams(streams + weight);
-            let thread = self.clone();
-            StreamGuard { thread, weight }
-        })
+        if needed > free {
+            return None;
+        }
+        self.set_streams(streams + weight);
+        let thread = self.clone();
+        Some(StreamGuard { thread, weight })
     }
 
     /// Returns the number of calls that one connection can have without a refusal, while the others have few.

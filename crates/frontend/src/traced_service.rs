@@ -43,10 +43,13 @@ impl<S> TracedService<S> {
     ///
     /// Differs from etcd: the attributes `server.address` and `server.port` are these, and not those of the connection.
     pub fn new(inner: S, tracer: Option<Tracer>, address: &str) -> Self {
-        let split = address
-            .rsplit_once(':')
-            .and_then(|(host, port)| Some((host, Some(port.parse().ok()?))));
-        let (host, port) = split.unwrap_or((address, None));
+        let (host, port) = if let Some((host, port)) = address.rsplit_once(':')
+            && let Ok(port) = port.parse()
+        {
+            (host, Some(port))
+        } else {
+            (address, None)
+        };
         Self {
             inner,
             tracer,
@@ -158,14 +161,17 @@ fn trace_unary(
     mut request: Option<RequestSpan>,
     response: UnaryResponse,
 ) -> UnaryResponse {
-    if let (Some(request), UnaryResponse::Later(_)) = (&mut request, &response) {
+    if let Some(request) = &mut request
+        && matches!(response, UnaryResponse::Later(_))
+    {
         request.mark_accepted();
     }
     // The parts of a tuple are dropped in order, so the inner span also ends first if the call is dropped.
     let spans = (request, call);
     let finish = move |result: Result<Message, Status>| {
-        let all = spans;
-        let (request, mut call) = all;
+        // This makes the closure capture the whole tuple, and not its parts separately.
+        let spans = spans;
+        let (request, mut call) = spans;
         if let Some(request) = request {
             request.finish(&result);
         }
@@ -190,11 +196,11 @@ impl CallSpan {
         use Code::{DataLoss, DeadlineExceeded, Internal, Unavailable, Unimplemented, Unknown};
         let code = error.map_or(Code::Ok, Status::code);
         self.0.set_text(STATUS_KEY, code_name(code).as_bytes());
-        if let (
-            Some(status),
-            Unknown | DeadlineExceeded | Unimplemented | Internal | Unavailable | DataLoss,
-        ) = (error, code)
-        {
+        let is_server_error = matches!(
+            code,
+            Unknown | DeadlineExceeded | Unimplemented | Internal | Unavailable | DataLoss
+        );
+        if is_server_error && let Some(status) = error {
             self.0.set_failed(status.message());
         }
     }

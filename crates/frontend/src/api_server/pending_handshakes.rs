@@ -22,8 +22,9 @@ impl PendingHandshakes {
     pub(super) fn add(&self) -> Arc<Notify> {
         let close = Arc::new(Notify::new());
         let mut pending = self.0.lock();
-        if pending.len() >= Self::PRUNE_LEN_MIN && pending.len() == pending.capacity() {
-            pending.retain(|(_, end)| end.strong_count() > 0);
+        let would_grow = pending.len() == pending.capacity();
+        if would_grow && pending.len() >= Self::PRUNE_LEN_MIN {
+            pending.retain(|(_, close)| close.strong_count() > 0);
         }
         pending.push_back((Instant::now(), Arc::downgrade(&close)));
         close
@@ -33,9 +34,11 @@ impl PendingHandshakes {
     pub(super) fn close_oldest(&self) {
         let mut pending = self.0.lock();
         let is_old = |(since, _): &mut (Instant, _)| since.elapsed() >= EVICTABLE_AFTER;
-        while let Some((_, end)) = pending.pop_front_if(is_old) {
-            if let Some(end) = end.upgrade() {
-                return end.notify_one();
+        while let Some((_, close)) = pending.pop_front_if(is_old) {
+            // The upgrade fails if the handshake has ended meanwhile.
+            if let Some(close) = close.upgrade() {
+                close.notify_one();
+                return;
             }
         }
     }

@@ -11,8 +11,9 @@ const RELEASE_INTERVAL_MS: u64 = 2_000;
 /// Number of reads of the clock in each [`TICK_MS`] from which a thread is too busy to release memory.
 const BUSY_READS: u64 = 32;
 
-/// Ticks the thread's state and the service forever, whenever one of them has something to do. Under a light load a wake-up costs
-/// as much as a call.
+/// Ticks the thread's state and the service forever, and releases free memory while the thread is not busy.
+///
+/// It ticks only when one of the two has work due, because under a light load a wake-up costs as much as a call.
 pub(super) async fn tick<S: Service>(
     thread: Rc<ThreadState>,
     service: Rc<S>,
@@ -25,7 +26,10 @@ pub(super) async fn tick<S: Service>(
         let previous_ms = ticked_ms;
         ticked_ms = thread.tick(due_ms);
         service.tick(ticked_ms);
-        let is_busy = thread.now_ms.take_reads() * TICK_MS > BUSY_READS * (ticked_ms - previous_ms);
+        // The rate at which tasks read the clock measures the load.
+        let clock_reads = thread.now_ms.take_reads();
+        let elapsed_ms = ticked_ms - previous_ms;
+        let is_busy = clock_reads * TICK_MS > BUSY_READS * elapsed_ms;
         if !is_busy && ticked_ms >= released_ms + RELEASE_INTERVAL_MS {
             released_ms = ticked_ms;
             release_memory();
@@ -40,17 +44,16 @@ async fn wait_until_due(thread: &ThreadState, service: &impl Service, ticked_ms:
     let mut pause = std::pin::pin!(tokio::time::sleep(Duration::MAX));
     loop {
         let now_ms = thread.now_ms.advance();
-        let needed_ms = thread
-            .next_tick_ms(ticked_ms)
-            .min(service.next_tick_ms(now_ms));
-        let needed_ms = needed_ms.max(ticked_ms + TICK_MS).max(now_ms);
+        let thread_due_ms = thread.next_tick_ms(ticked_ms);
+        let service_due_ms = service.next_tick_ms(now_ms);
+        let earliest_allowed_ms = now_ms.max(ticked_ms + TICK_MS);
+        let needed_ms = thread_due_ms.min(service_due_ms).max(earliest_allowed_ms);
         if needed_ms < due_ms {
             due_ms = needed_ms;
-            pause
-                .as_mut()
-                .reset(tokio::time::Instant::now() + Duration::from_millis(due_ms - now_ms));
+            let wake_at = tokio::time::Instant::now() + Duration::from_millis(due_ms - now_ms);
+            pause.as_mut().reset(wake_at);
         }
-        // Whoever reads the clock may have added something that is due earlier.
+        // A task that reads the clock may have added work that is due earlier.
         tokio::select! {
             biased;
             () = &mut pause => return due_ms,

@@ -57,7 +57,7 @@ impl TurnTimer {
         })
     }
 
-    /// Runs the task of a connection.
+    /// Runs the task of a connection, and adds the duration of each of its polls to the current turn.
     pub(super) fn time_connection<F: Future>(
         &self,
         remote: Option<SocketAddr>,

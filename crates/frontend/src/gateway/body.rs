@@ -76,6 +76,7 @@ impl RequestBody {
             .map_or(bytes_max, |length| length.min(bytes_max));
         ready!(permit.poll_reserve_up_to(cx, received_bytes, bytes_max))?;
         let Poll::Ready(data) = self.poll_data(cx) else {
+            // The request stays pending, unless it is refused because others wait for its memory.
             return permit.poll_refusal(cx).map(Err);
         };
         permit.count_piece();
@@ -134,15 +135,11 @@ impl Body for HttpBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         match self.get_mut() {
-            Self::Full(body) => {
-                let frame = ready!(Pin::new(body).poll_frame(cx));
-                Poll::Ready(frame.map(|frame| frame.map_err(|never| match never {})))
-            }
+            Self::Full(body) => Pin::new(body)
+                .poll_frame(cx)
+                .map_err(|never| match never {}),
             Self::Other(body) => body.as_mut().poll_frame(cx),
-            Self::Call(body) => {
-                let text = ready!(body.poll_text(cx));
-                Poll::Ready(text.map(|text| text.map(|text| Frame::data(text.into()))))
-            }
+            Self::Call(body) => body.poll_text(cx).map_ok(|text| Frame::data(text.into())),
         }
     }
 

@@ -51,22 +51,19 @@ impl RunningCall {
     /// Polls the handler, and records the result. The call also ends at its timeout, at a stop of the server, or when
     /// the client closes the connection.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Status>> {
-        let end = match self.handler.as_mut().poll(cx) {
-            Poll::Ready(end) => end,
-            Poll::Pending => match self.end.as_mut().poll(cx) {
-                Poll::Ready(status) => Err(status),
-                // Until the request's body has ended, its reader notices a client that closes the connection.
-                Poll::Pending
-                    if self.record.is_body_ended.get() && self.client.poll_end(cx).is_ready() =>
-                {
-                    Err(Status::CONTEXT_CANCELED)
-                }
-                Poll::Pending => return Poll::Pending,
-            },
+        let result = if let Poll::Ready(result) = self.handler.as_mut().poll(cx) {
+            result
+        } else if let Poll::Ready(status) = self.end.as_mut().poll(cx) {
+            Err(status)
+        } else if self.record.is_body_ended.get() && self.client.poll_end(cx).is_ready() {
+            // Until the request's body has ended, its reader notices a client that closes the connection.
+            Err(Status::CONTEXT_CANCELED)
+        } else {
+            return Poll::Pending;
         };
         // Streams are never slow: their clients decide how long they last.
-        let _ = self.record.end(&end);
-        Poll::Ready(end)
+        let _ = self.record.end(&result);
+        Poll::Ready(result)
     }
 }
 
@@ -130,6 +127,7 @@ impl CallBody {
                 Poll::Pending => {}
             }
         }
+        // After a response, the error stays in `self.error` and becomes the end of the body.
         match self.error.take_if(|_| self.responses.check_empty(cx)) {
             Some(status) => Poll::Ready(Err(status)),
             None => Poll::Ready(Ok(())),
@@ -166,17 +164,21 @@ impl CallBody {
             if self.write().is_err() {
                 return Poll::Ready(Some(Err(BodyError)));
             }
-            let Some(call) = self.call.as_mut().filter(|_| !self.is_part_complete) else {
+            if self.is_part_complete {
+                break;
+            }
+            let Some(call) = &mut self.call else {
                 break;
             };
-            match call.poll(cx) {
-                Poll::Ready(end) => {
-                    self.call = None;
-                    self.error = end.err();
+            if let Poll::Ready(result) = call.poll(cx) {
+                self.call = None;
+                self.error = result.err();
+            } else if self.responses.check_empty(cx) {
+                // There is nothing more to convert for now.
+                if self.text.is_empty() {
+                    return Poll::Pending;
                 }
-                Poll::Pending if !self.responses.check_empty(cx) => {}
-                Poll::Pending if self.text.is_empty() => return Poll::Pending,
-                Poll::Pending => break,
+                break;
             }
         }
         self.is_part_complete = false;
@@ -196,23 +198,14 @@ impl CallBody {
             if self.current.is_none() {
                 self.current = self.responses.take();
             }
-            let Some(PendingResponse {
-                bytes: source,
-                events_json_len,
-            }) = &mut self.current
-            else {
-                if self.writer.is_some() && self.call.is_none() {
-                    // The call has ended between two pieces of a message.
-                    return Err(Malformed);
-                }
-                if let Some(status) = self.error.take() {
-                    self.text += &status_json(&status, true);
-                }
-                return Ok(());
+            let Some(response) = &mut self.current else {
+                return self.write_error();
             };
+            let source = &mut response.bytes;
             let is_first_part = self.writer.is_none();
             if is_first_part {
                 if source.remaining() < PREFIX_BYTES {
+                    // This response has no further message.
                     self.current = None;
                     continue;
                 }
@@ -224,26 +217,43 @@ impl CallBody {
                 }
                 self.writer = Some(JsonWriter::new(self.output, len, &mut self.text));
             }
-            if let Some(writer) = &mut self.writer
-                && writer.write(source, &mut self.text, PART_BYTES)?
-            {
+            let is_message_complete = match &mut self.writer {
+                Some(writer) => writer.write(source, &mut self.text, PART_BYTES)?,
+                None => false,
+            };
+            if is_message_complete {
                 self.writer = None;
                 if self.is_stream {
                     self.text.push_str(LINE_END);
                 }
             }
+            // A line of several parts is sent as one HTTP chunk, whose length precedes it.
             if self.is_stream
                 && is_first_part
                 && let Some(writer) = self.writer.clone()
             {
-                let rest = writer.measure(source.peek(), *events_json_len)?;
-                self.line_len = rest.map(|rest| self.text.len() + rest + LINE_END.len());
+                let unwritten_len = writer.measure(source.peek(), response.events_json_len)?;
+                self.line_len = unwritten_len.map(|len| self.text.len() + len + LINE_END.len());
             }
-            if self.writer.is_some() && !source.has_remaining() && self.text.len() < PART_BYTES {
+            let is_part_full = self.text.len() >= PART_BYTES;
+            let needs_next_piece = self.writer.is_some() && !source.has_remaining();
+            if needs_next_piece && !is_part_full {
                 self.current = None;
                 continue;
             }
-            self.is_part_complete = self.is_stream || self.text.len() >= PART_BYTES;
+            self.is_part_complete = self.is_stream || is_part_full;
+        }
+        Ok(())
+    }
+
+    /// Appends the call's error, if it has one, after the last response. Fails if the call has ended between two pieces of a
+    /// message.
+    fn write_error(&mut self) -> Result<(), Malformed> {
+        if self.writer.is_some() && self.call.is_none() {
+            return Err(Malformed);
+        }
+        if let Some(status) = self.error.take() {
+            self.text += &status_json(&status, true);
         }
         Ok(())
     }

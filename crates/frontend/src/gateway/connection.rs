@@ -148,10 +148,12 @@ trait PollEnd {
 }
 
 impl<T: AsyncRead + Unpin> PollEnd for RefCell<Shared<T>> {
+    /// Reads ahead until the connection ends, and is ready then. Stops reading once [`AHEAD_BYTES`] are buffered.
     fn poll_end(&self, cx: &mut Context<'_>) -> Poll<()> {
         let mut shared = self.borrow_mut();
         while shared.ahead.len() < AHEAD_BYTES {
-            if !ready!(shared.poll_read_ahead(cx)) {
+            let is_open = ready!(shared.poll_read_ahead(cx));
+            if !is_open {
                 return Poll::Ready(());
             }
             // The HTTP library has found nothing to read before, and nothing else would wake it now.

@@ -81,7 +81,8 @@ impl<S: Service> Gateway<S> {
                 method.kind() == MethodKind::ServerStream && record.is_json_wrong.get();
             return error_response(&status, is_stream && !is_rejected);
         }
-        match poll_fn(|cx| Poll::Ready(call.take_short_text(cx))).await {
+        let short_text = poll_fn(|cx| Poll::Ready(call.take_short_text(cx))).await;
+        match short_text {
             // A stream without any response.
             Ok(Some(text)) if text.is_empty() => Response::new(HttpBody::full(text)),
             Ok(Some(text)) => ok_response(HttpBody::full(text)),
@@ -121,6 +122,7 @@ impl<S: Service> Gateway<S> {
         let stopped_while_idle = async {
             // An error means that the API server is gone.
             drop(stop.wait_for(|stop| *stop).await);
+            // After its first message, the websocket has a call, which ends by itself.
             if socket.has_received() {
                 std::future::pending::<()>().await;
             }
@@ -166,8 +168,10 @@ impl<S: Service> Gateway<S> {
         let permit = client.requests().new_permit();
         let requests = JsonRequests::new(body, record.clone(), types.input, permit);
         let handler = self.handle(&record, metadata, requests, responses.clone(), client);
+        // As with gRPC, a shutdown ends only bidirectional streams, and lets other calls finish.
         let is_endless = method.kind() == MethodKind::BidiStream;
-        let end = end_of_call(timeout, is_endless.then(|| self.stop.clone()));
+        let stop = is_endless.then(|| self.stop.clone());
+        let end = end_of_call(timeout, stop);
         let call = RunningCall::new(record.clone(), client.clone(), handler, end);
         Ok((CallBody::new(call, responses, types.output, client), record))
     }
@@ -195,11 +199,11 @@ impl<S: Service> Gateway<S> {
         let info = client.info().clone();
         let quota = client.requests().clone();
         Box::pin(async move {
-            let request = poll_fn(|cx| requests.poll_message(cx))
-                .await?
-                .unwrap_or_default();
+            let request = poll_fn(|cx| requests.poll_message(cx)).await?;
+            let request = request.unwrap_or_default();
+            // The second poll discards the rest of the body.
             poll_fn(|cx| requests.poll_message(cx)).await?;
-            let kept = if slow_calls::keeps_request(method) {
+            let reported_request = if slow_calls::keeps_request(method) {
                 request.clone()
             } else {
                 Bytes::new()
@@ -208,7 +212,14 @@ impl<S: Service> Gateway<S> {
             let result = response.wait().await;
             if let Some(took) = record.end(&result) {
                 let metrics = &record.thread().metrics;
-                slow_calls::report(metrics, took, info.remote, method, &kept, &result);
+                slow_calls::report(
+                    metrics,
+                    took,
+                    info.remote,
+                    method,
+                    &reported_request,
+                    &result,
+                );
             }
             let mut message = result?.check_size()?;
             let pieces = message.take_remainder().map(|remainder| remainder.start());
@@ -229,7 +240,7 @@ fn end_of_call(
     stop: Option<watch::Receiver<bool>>,
 ) -> LocalBoxFuture<Status> {
     Box::pin(async move {
-        let late = async {
+        let timed_out = async {
             match timeout {
                 Some(timeout) => tokio::time::sleep(timeout).await,
                 None => std::future::pending().await,
@@ -243,7 +254,7 @@ fn end_of_call(
             }
         };
         tokio::select! {
-            () = late => Status::CONTEXT_DEADLINE_EXCEEDED,
+            () = timed_out => Status::CONTEXT_DEADLINE_EXCEEDED,
             () = stopped => Status::STOPPED,
         }
     })

@@ -45,8 +45,10 @@ pub(crate) fn accept_websocket(path: &str, head: &Parts) -> Response<HttpBody> {
     }
     let is_supported =
         head.version == Version::HTTP_11 && lists(&head.headers, &SEC_WEBSOCKET_VERSION, VERSION);
-    let accept = head.headers.get(SEC_WEBSOCKET_KEY).and_then(accept_value);
-    let Some(accept) = accept.filter(|_| is_supported) else {
+    if !is_supported {
+        return reject(StatusCode::BAD_REQUEST);
+    }
+    let Some(accept) = head.headers.get(SEC_WEBSOCKET_KEY).and_then(accept_value) else {
         return reject(StatusCode::BAD_REQUEST);
     };
     let mut response = Response::new(HttpBody::full(""));
@@ -58,13 +60,15 @@ pub(crate) fn accept_websocket(path: &str, head: &Parts) -> Response<HttpBody> {
     if protocols(&head.headers).starts_with("Bearer") {
         headers.insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static("Bearer"));
     }
-    let token = token(&head.headers).and_then(|token| HeaderValue::from_str(token).ok());
+    let mut call_headers = HeaderMap::new();
+    if let Some(token) = token(&head.headers)
+        && let Ok(token) = HeaderValue::from_str(token)
+    {
+        call_headers.insert(AUTHORIZATION, token);
+    }
     response.extensions_mut().insert(WebSocketCall {
         path: path.into(),
-        headers: token
-            .map(|token| (AUTHORIZATION, token))
-            .into_iter()
-            .collect(),
+        headers: call_headers,
     });
     response
 }
@@ -80,10 +84,9 @@ fn reject(status: StatusCode) -> Response<HttpBody> {
 
 /// Returns the value of `Sec-WebSocket-Accept` for the client's key, or `None` if the key is malformed.
 fn accept_value(key: &HeaderValue) -> Option<HeaderValue> {
-    STANDARD
-        .decode(key)
-        .ok()
-        .filter(|key| key.len() == KEY_BYTES)?;
+    if STANDARD.decode(key).ok()?.len() != KEY_BYTES {
+        return None;
+    }
     let hash = Sha1::new().chain_update(key).chain_update(KEY_SUFFIX);
     HeaderValue::try_from(STANDARD.encode(hash.finalize())).ok()
 }
@@ -115,19 +118,22 @@ fn protocols(headers: &HeaderMap) -> &str {
 /// empty token if that field has other protocols, and `None` without the cookie and the field.
 pub(super) fn token(headers: &HeaderMap) -> Option<&str> {
     let cookie = items(headers, &COOKIE, b';')
-        .find_map(|cookie| std::str::from_utf8(cookie.strip_prefix(b"token=")?).ok());
+        .filter_map(|cookie| cookie.strip_prefix(b"token="))
+        .find_map(|value| std::str::from_utf8(value).ok());
     if let Some(value) = cookie {
         let unquoted = value
             .strip_prefix('"')
             .and_then(|rest| rest.strip_suffix('"'));
         return Some(unquoted.unwrap_or(value));
     }
-    let protocols = Some(protocols(headers)).filter(|list| !list.is_empty())?;
-    Some(
-        protocols
-            .split_once("Bearer,")
-            .map_or("", |(_, token)| token.trim()),
-    )
+    let protocols = protocols(headers);
+    if protocols.is_empty() {
+        return None;
+    }
+    match protocols.split_once("Bearer,") {
+        Some((_, token)) => Some(token.trim()),
+        None => Some(""),
+    }
 }
 
 #[cfg(test)]

@@ -21,18 +21,17 @@ pub(super) fn exact_integer(text: &str) -> Option<i128> {
     if significant.is_empty() {
         return Some(0);
     }
+    // The value is `significant` times a power of ten. With a negative power, it is not an integer.
     let trailing_zeros = digits.len() - digits.trim_end_matches('0').len();
-    let zeros =
-        exponent + i64::try_from(trailing_zeros).ok()? - i64::try_from(fraction.len()).ok()?;
-    let zeros = usize::try_from(zeros).ok()?;
-    if significant.len() + zeros > DIGITS_MAX {
+    let trailing_zeros = i64::try_from(trailing_zeros).ok()?;
+    let fraction_len = i64::try_from(fraction.len()).ok()?;
+    let power = usize::try_from(exponent + trailing_zeros - fraction_len).ok()?;
+    if significant.len() + power > DIGITS_MAX {
         return None;
     }
-    let sign = &text[..text.len() - unsigned.len()];
-    [sign, significant, &"0".repeat(zeros)]
-        .concat()
-        .parse()
-        .ok()
+    let sign = if text.starts_with('-') { "-" } else { "" };
+    let plain = [sign, significant, &"0".repeat(power)].concat();
+    plain.parse().ok()
 }
 
 /// Returns a JSON text in which each integer is written as plain digits, or `None` if it is that already.
@@ -40,8 +39,8 @@ pub(super) fn with_plain_integers(json: &[u8]) -> Option<Vec<u8>> {
     let mut plain = Vec::with_capacity(json.len());
     let mut rest = json;
     while !rest.is_empty() {
-        let token;
-        (token, rest) = rest.split_at(token_len(rest));
+        let (token, after_token) = rest.split_at(token_len(rest));
+        rest = after_token;
         match str::from_utf8(token).ok().and_then(exact_integer) {
             Some(integer) => plain.extend(integer.to_string().bytes()),
             None => plain.extend(token),
@@ -52,14 +51,17 @@ pub(super) fn with_plain_integers(json: &[u8]) -> Option<Vec<u8>> {
 
 /// Returns the length of the string or the number at the start of a text, and otherwise 1.
 fn token_len(json: &[u8]) -> usize {
-    let is_in_number = |byte: &&u8| byte.is_ascii_digit() || b"+-.eE".contains(byte);
     if json[0] != b'"' {
-        return json.iter().take_while(is_in_number).count().max(1);
+        let is_in_number = |byte: &&u8| byte.is_ascii_digit() || b"+-.eE".contains(byte);
+        let number_len = json.iter().take_while(is_in_number).count();
+        return number_len.max(1);
     }
     let mut at = 1;
     while at < json.len() && json[at] != b'"' {
-        at += if json[at] == b'\\' { 2 } else { 1 };
+        let is_escape = json[at] == b'\\';
+        at += if is_escape { 2 } else { 1 };
     }
+    // The length includes the closing quote, unless the text ends before it.
     json.len().min(at + 1)
 }
 

@@ -84,6 +84,7 @@ fn is_too_deep(json: &[u8]) -> bool {
     let mut is_in_string = false;
     while let Some(byte) = bytes.next() {
         match byte {
+            // An escaped quote does not end a string.
             b'\\' => _ = bytes.next(),
             b'"' => is_in_string = !is_in_string,
             _ if is_in_string => {}
@@ -128,6 +129,7 @@ impl<'de> Visitor<'de> for MessageSeed {
         write!(f, "an object for {}", self.0.name)
     }
 
+    /// Encodes the known fields of an object. Fails for a duplicate field, and for two fields of the same oneof.
     fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<Vec<u8>, A::Error> {
         let mut fields: Vec<(u32, Vec<u8>)> = Vec::new();
         let mut oneofs_set = Vec::new();
@@ -155,7 +157,7 @@ impl<'de> Visitor<'de> for MessageSeed {
                 field,
                 out: &mut encoded,
             })?;
-            if let (Some(oneof), false) = (field.oneof, is_null) {
+            if !is_null && let Some(oneof) = field.oneof {
                 if oneofs_set.contains(&oneof) {
                     return Err(A::Error::custom(format_args!(
                         "error parsing {:?}, its oneof is already set",
@@ -166,6 +168,7 @@ impl<'de> Visitor<'de> for MessageSeed {
             }
             fields.push((field.number, encoded));
         }
+        // A misspelled field counts, and its value can fail, only if the object lacks the right name.
         if let Some((field, encoded)) = misspelled
             && !fields.iter().any(|(number, _)| *number == field.number)
         {
@@ -210,11 +213,12 @@ impl Visitor<'_> for FieldNameSeed {
         if let Some(field) = self.0.field_by_name(name) {
             return Ok(FieldName::Known(field));
         }
-        let ttl = self
-            .0
-            .field_by_name(TTL)
-            .filter(|_| name.eq_ignore_ascii_case(TTL));
-        Ok(ttl.map_or(FieldName::Unknown, FieldName::Misspelled))
+        if name.eq_ignore_ascii_case(TTL)
+            && let Some(field) = self.0.field_by_name(TTL)
+        {
+            return Ok(FieldName::Misspelled(field));
+        }
+        Ok(FieldName::Unknown)
     }
 }
 
@@ -284,6 +288,7 @@ impl<'de> Visitor<'de> for FieldSeed<'_> {
         Ok(true)
     }
 
+    /// Encodes an object as the value of a message field. Returns false, since the value is not `null`.
     fn visit_map<A: MapAccess<'de>>(self, object: A) -> Result<bool, A::Error> {
         let FieldType::Message(message) = self.field.field_type else {
             return Err(unexpected(self.field, "{"));
@@ -296,6 +301,7 @@ impl<'de> Visitor<'de> for FieldSeed<'_> {
         Ok(false)
     }
 
+    /// Encodes a list as the values of a repeated field. Returns false, since the value is not `null`.
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<bool, A::Error> {
         let field = self.field;
         if !field.is_repeated {
@@ -305,6 +311,7 @@ impl<'de> Visitor<'de> for FieldSeed<'_> {
             field.field_type,
             FieldType::String | FieldType::Bytes | FieldType::Message(_)
         );
+        // A packed list has one key for all its elements. In other lists, each element has a key.
         let number = (!is_packed).then_some(field.number);
         let mut elements = Vec::new();
         while let Some(element) = list.next_element_seed(ElementSeed(field))? {
@@ -336,6 +343,7 @@ impl<'de> DeserializeSeed<'de> for DeferredSeed {
 }
 
 impl DeferredSeed {
+    /// Encodes a scalar as the value of the field. An error is returned inside `Ok`, so that reading continues.
     fn single<E: Error>(self, value: Value<'_>) -> Result<Deferred, E> {
         let mut encoded = Vec::new();
         let seed = FieldSeed {

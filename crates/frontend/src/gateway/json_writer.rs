@@ -78,15 +78,17 @@ impl JsonWriter {
                 self.value_left = write_base64(source, left, out)?;
                 continue;
             }
-            match self.open.last_mut() {
-                None => return Ok(true),
-                Some(message) if message.left == 0 => {
-                    message.end_list(out);
-                    out.push('}');
-                    self.open.pop();
-                }
-                Some(_) if !source.has_remaining() => return Ok(false),
-                Some(_) => self.write_field(source, out)?,
+            let Some(message) = self.open.last_mut() else {
+                return Ok(true);
+            };
+            if message.left == 0 {
+                message.end_list(out);
+                out.push('}');
+                self.open.pop();
+            } else if source.has_remaining() {
+                self.write_field(source, out)?;
+            } else {
+                return Ok(false);
             }
         }
         Ok(self.open.is_empty())
@@ -107,13 +109,17 @@ impl JsonWriter {
             // `write_field` has checked that the source has the value.
             if let Some(left) = self.value_left.take() {
                 source.advance(left);
-                len += left.div_ceil(3) * 4 + "\"".len();
+                let base64_len = left.div_ceil(3) * 4;
+                len += base64_len + "\"".len();
             }
             text.clear();
-            if self.write(&mut source, &mut text, 1)? {
+            // With a limit of one byte, `write` stops before it encodes a bytes value.
+            let is_complete = self.write(&mut source, &mut text, 1)?;
+            if is_complete {
                 return Ok(Some(len + text.len()));
             }
-            if text.is_empty() {
+            let has_source_ended = text.is_empty();
+            if has_source_ended {
                 return Ok(events_json_len.map(|events| len + EVENTS_FRAME.len() + events.get()));
             }
             len += text.len();
@@ -139,24 +145,28 @@ impl JsonWriter {
     /// Converts the next field in `source` to JSON. A nested message or a bytes value is only begun.
     fn write_field(&mut self, source: &mut impl Buf, out: &mut String) -> Result<(), Malformed> {
         let message = self.open.last_mut().ok_or(Malformed)?;
-        let before = source.remaining();
+        let remaining_before = source.remaining();
         let (number, wire) = decode_key(source)?;
         let Some(field) = message.descriptor.field(number) else {
             skip_field(wire, number, source, DecodeContext::default())?;
-            return message.consume(before - source.remaining());
+            return message.consume(remaining_before - source.remaining());
         };
+        // This is the value of a number, or the length of any other field.
         let value = decode_varint(source)?;
         let len = match wire {
             WireType::Varint => 0,
             WireType::LengthDelimited => usize::try_from(value).map_err(|_| Malformed)?,
             _ => return Err(Malformed),
         };
+        // Only a nested message may continue in the next piece.
         let is_message = matches!(field.field_type, FieldType::Message(_));
         if len > source.remaining() && !is_message {
             return Err(Malformed);
         }
-        message.consume(before - source.remaining() + len)?;
-        if value == 0 && !field.is_repeated && field.oneof.is_none() && !is_message {
+        let header_len = remaining_before - source.remaining();
+        message.consume(header_len + len)?;
+        let omits_default = !field.is_repeated && field.oneof.is_none() && !is_message;
+        if value == 0 && omits_default {
             return Ok(());
         }
         message.begin_value(field, out);
@@ -216,11 +226,14 @@ impl OpenMessage {
 pub(crate) fn events_json_len(events: &[u8]) -> usize {
     let watch =
         MethodDescriptor::find(Method::WatchWatch.path()).expect("each method has a descriptor");
-    let mut begun = String::new();
-    let writer = JsonWriter::new(watch.output, events.len(), &mut begun);
-    let rest = writer.measure(events, None).ok().flatten().unwrap_or(0);
+    let mut opening = String::new();
+    let writer = JsonWriter::new(watch.output, events.len(), &mut opening);
+    let remaining_len = match writer.measure(events, None) {
+        Ok(Some(len)) => len,
+        Ok(None) | Err(Malformed) => 0,
+    };
     // The opening brace takes the place of the frame's comma.
-    (begun.len() + rest).saturating_sub(EVENTS_FRAME.len())
+    (opening.len() + remaining_len).saturating_sub(EVENTS_FRAME.len())
 }
 
 /// Returns a text as a JSON string.

@@ -17,8 +17,12 @@ const PREFIX: &str = "grpc-metadata-";
 pub(super) fn collect_metadata(headers: &HeaderMap) -> Metadata {
     let value = |name: &str| headers.get(name).map(|value| value.as_bytes());
     Metadata::collect(|name| {
-        let plain = (name == "authorization").then(|| value(name)).flatten();
-        plain.or_else(|| value(&format!("{PREFIX}{name}")))
+        if name == "authorization"
+            && let Some(token) = value(name)
+        {
+            return Some(token);
+        }
+        value(&format!("{PREFIX}{name}"))
     })
 }
 
@@ -54,7 +58,7 @@ pub(super) fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, Status> {
         Status::new(Code::InvalidArgument, text)
     };
     let unit = text.chars().last().ok_or_else(invalid)?;
-    let ns: u64 = match unit {
+    let unit_ns: u64 = match unit {
         'H' => 3_600_000_000_000,
         'M' => 60_000_000_000,
         'S' => 1_000_000_000,
@@ -65,7 +69,7 @@ pub(super) fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, Status> {
     };
     let count = text.strip_suffix(unit).and_then(|count| count.parse().ok());
     let count: u64 = count.ok_or_else(invalid)?;
-    let timeout = Duration::from_nanos(ns.saturating_mul(count));
+    let timeout = Duration::from_nanos(unit_ns.saturating_mul(count));
     Ok((!timeout.is_zero()).then_some(timeout))
 }
 

@@ -53,6 +53,7 @@ impl JsonRequests {
         let is_single = self.record.method().kind() != MethodKind::BidiStream;
         while !self.is_ended {
             if let Some(json) = self.splitter.next_object() {
+                // A large range, put or transaction keeps its memory until its response. Other requests release it here.
                 let is_kept = keeps_reservation(self.record.method());
                 self.reservation = self.permit.finish().filter(|_| is_kept);
                 self.is_ended = is_single;
@@ -83,10 +84,10 @@ impl JsonRequests {
         let max = self.record.thread().options.max_message_bytes();
         let json_max = max.saturating_mul(JSON_BYTES_PER_BYTE);
         let buffered = self.splitter.buffered_bytes();
-        match ready!(
-            self.body
-                .poll_within(cx, &mut self.permit, buffered, json_max)
-        )? {
+        let data = self
+            .body
+            .poll_within(cx, &mut self.permit, buffered, json_max);
+        match ready!(data)? {
             None => self.record.is_body_ended.set(true),
             Some(data) => self.splitter.push(&data),
         }

@@ -11,11 +11,11 @@ pub(crate) const PREFIX: &str = "/v3/";
 ///
 /// `NotFound` for an unknown path, or `Unimplemented` for another HTTP method than `POST`.
 pub(super) fn find(http_method: &str, path: &str) -> Result<Method, Status> {
-    let route = |path| ROUTES.iter().find(|(known, _)| *known == path);
-    let &(_, method) = path
-        .strip_prefix(PREFIX)
-        .and_then(route)
-        .ok_or(Status::fixed(Code::NotFound, "Not Found"))?;
+    const NOT_FOUND: Status = Status::fixed(Code::NotFound, "Not Found");
+    let route = path.strip_prefix(PREFIX).ok_or(NOT_FOUND)?;
+    let Some(&(_, method)) = ROUTES.iter().find(|(known, _)| *known == route) else {
+        return Err(NOT_FOUND);
+    };
     if http_method != "POST" {
         return Err(Status::fixed(Code::Unimplemented, "Method Not Allowed"));
     }

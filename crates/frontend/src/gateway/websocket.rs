@@ -82,6 +82,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> WebSocket<T> {
             .max_write_buffer_size(UNWRITTEN_MAX_BYTES)
             .max_message_size(Some(message_max))
             .max_frame_size(Some(message_max));
+        // The bytes of the handshake do not count towards the first message.
         io.take_read_bytes();
         let socket = WebSocketStream::from_partially_read(
             io.clone(),
@@ -147,7 +148,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> WebSocket<T> {
         };
         loop {
             // A call that has its only request takes no more messages. They are dropped.
-            let room = requests.reserve().await;
+            let slot = requests.reserve().await;
             match poll_fn(|cx| self.poll_message(cx, &mut partial)).await {
                 Err(code) => return code,
                 Ok(Message::Close(_)) => return CloseCode::Normal,
@@ -157,8 +158,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> WebSocket<T> {
                 }
                 Ok(message) => {
                     self.has_received.set(true);
-                    if let Ok(room) = room {
-                        room.send(message.into_data());
+                    if let Ok(slot) = slot {
+                        slot.send(message.into_data());
                     }
                     partial.subtract(partial.read_bytes);
                 }
@@ -196,13 +197,15 @@ impl<T: AsyncRead + AsyncWrite + Unpin> WebSocket<T> {
     async fn write(&self, mut body: HttpBody) -> Result<(), BodyError> {
         let mut line = Line::default();
         while let Some(part) = self.next_part(&mut body).await? {
-            let chunks = part.chunks(FRAME_BYTES);
-            for piece in chunks.flat_map(|chunk| chunk.split_inclusive(|byte| *byte == b'\n')) {
-                if let Some(frame) = line.push(piece) {
-                    self.send(Message::Frame(frame)).await?;
+            for chunk in part.chunks(FRAME_BYTES) {
+                for piece in chunk.split_inclusive(|byte| *byte == b'\n') {
+                    if let Some(frame) = line.push(piece) {
+                        self.send(Message::Frame(frame)).await?;
+                    }
                 }
             }
         }
+        // The body may end without a newline.
         if let Some(frame) = line.push(b"\n") {
             self.send(Message::Frame(frame)).await?;
         }
@@ -211,16 +214,19 @@ impl<T: AsyncRead + AsyncWrite + Unpin> WebSocket<T> {
 
     /// Returns the next data of a body, or `None` at its end. Flushes the websocket before it waits for data.
     async fn next_part(&self, body: &mut HttpBody) -> Result<Option<Bytes>, BodyError> {
-        let frame = match poll_fn(|cx| Poll::Ready(Pin::new(&mut *body).poll_frame(cx))).await {
+        let first_poll = poll_fn(|cx| Poll::Ready(Pin::new(&mut *body).poll_frame(cx))).await;
+        let frame = match first_poll {
             Poll::Ready(frame) => frame,
             Poll::Pending => {
                 self.flush().await?;
                 body.frame().await
             }
         };
-        frame
-            .map(|frame| frame?.into_data().map_err(|_| BodyError))
-            .transpose()
+        let Some(frame) = frame else {
+            return Ok(None);
+        };
+        let data = frame?.into_data().map_err(|_| BodyError)?;
+        Ok(Some(data))
     }
 
     /// Queues a message as soon as the websocket has room for it, without flushing.
@@ -257,19 +263,21 @@ impl Line {
     /// Adds text that has no line end before its last byte. Returns a frame if the line is complete or long. Empty
     /// lines have no frame.
     fn push(&mut self, piece: &[u8]) -> Option<Frame> {
-        let last = piece.strip_suffix(b"\n");
-        self.text.extend_from_slice(last.unwrap_or(piece));
-        let is_final = last.is_some();
-        let is_empty = self.text.is_empty() && !self.is_begun;
-        if is_empty || (!is_final && self.text.len() < FRAME_BYTES) {
+        let without_newline = piece.strip_suffix(b"\n");
+        let is_final = without_newline.is_some();
+        self.text
+            .extend_from_slice(without_newline.unwrap_or(piece));
+        let is_line_empty = self.text.is_empty() && !self.is_begun;
+        let is_frame_due = is_final || self.text.len() >= FRAME_BYTES;
+        if is_line_empty || !is_frame_due {
             return None;
         }
-        let was_begun = std::mem::replace(&mut self.is_begun, !is_final);
-        let kind = if was_begun {
+        let kind = if self.is_begun {
             Data::Continue
         } else {
             Data::Text
         };
+        self.is_begun = !is_final;
         let text = std::mem::take(&mut self.text).freeze();
         Some(Frame::message(text, OpCode::Data(kind), is_final))
     }

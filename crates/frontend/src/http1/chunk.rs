@@ -31,6 +31,7 @@ impl ChunkWriter {
         Self::of_frame(format!("{len:X}\r\n").into(), first, len)
     }
 
+    /// Prepares to write one frame of a chunk that still lacks `left_bytes`, and the line break if the frame completes it.
     fn of_frame(size_line: Bytes, data: Bytes, left_bytes: usize) -> Result<Self, BodyError> {
         let left_bytes = left_bytes.checked_sub(data.len()).ok_or(BodyError)?;
         let end: &[u8] = if left_bytes == 0 { b"\r\n" } else { b"" };
@@ -60,11 +61,11 @@ impl ChunkWriter {
             if self.left_bytes == 0 {
                 return Poll::Ready(Ok(()));
             }
-            let frame = ready!(Pin::new(&mut *body).poll_frame(cx)).unwrap_or(Err(BodyError));
-            let data = frame
-                .map_err(io::Error::other)?
-                .into_data()
-                .unwrap_or_default();
+            let Some(frame) = ready!(Pin::new(&mut *body).poll_frame(cx)) else {
+                return Poll::Ready(Err(io::Error::other(BodyError)));
+            };
+            let frame = frame.map_err(io::Error::other)?;
+            let data = frame.into_data().unwrap_or_default();
             *self =
                 Self::of_frame(Bytes::new(), data, self.left_bytes).map_err(io::Error::other)?;
         }

@@ -165,6 +165,7 @@ impl<T: AsyncWrite + Unpin> Body for ObservedResponse<T> {
     type Data = Bytes;
     type Error = BodyError;
 
+    /// Passes the next frame of the body to hyper. A line of several frames is instead written to the socket, as one chunk.
     fn poll_frame(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -191,12 +192,11 @@ impl<T: AsyncWrite + Unpin> Body for ObservedResponse<T> {
         };
         progress.is_flushed.set(false);
         progress.stage.set(Stage::Busy);
-        match (frame, body.take_line_len()) {
-            (Some(Ok(first)), Some(len)) if progress.is_chunked.get() => {
-                *chunk = Some(ChunkWriter::new(
-                    len,
-                    first.into_data().unwrap_or_default(),
-                )?);
+        let line_len = body.take_line_len();
+        match (frame, line_len) {
+            (Some(Ok(first_frame)), Some(line_len)) if progress.is_chunked.get() => {
+                let data = first_frame.into_data().unwrap_or_default();
+                *chunk = Some(ChunkWriter::new(line_len, data)?);
                 // hyper flushes whenever the body is pending, and that flush wakes this task.
                 progress.awaits_flush.set(true);
                 Poll::Pending
@@ -245,10 +245,14 @@ impl<T: AsyncRead + Unpin> AsyncRead for ObservedIo<T> {
         let Self { io, progress } = self.get_mut();
         let read = target::poll_read(io, &progress.position, cx, buf);
         let stage = &progress.stage;
-        match (stage.get(), read.is_pending()) {
-            (Stage::Complete, true) => stage.set(Stage::Idle),
-            (Stage::Complete | Stage::Idle, false) => stage.set(Stage::Busy),
-            _ => {}
+        // After a complete response, hyper reads to find the next request.
+        if matches!(stage.get(), Stage::Complete | Stage::Idle) {
+            let next_stage = if read.is_pending() {
+                Stage::Idle
+            } else {
+                Stage::Busy
+            };
+            stage.set(next_stage);
         }
         read
     }

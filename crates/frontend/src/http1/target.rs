@@ -56,14 +56,7 @@ impl Position {
     fn advance(&mut self, bytes: &[u8]) -> usize {
         let mut at = 0;
         while let Some(&byte) = bytes.get(at) {
-            let mut step = 1;
-            let mut skip = |left: u64| {
-                step = usize::try_from(left)
-                    .unwrap_or(usize::MAX)
-                    .min(bytes.len() - at);
-                Some(left - step as u64).filter(|left| *left > 0)
-            };
-            *self = match *self {
+            match *self {
                 Self::Target if needs_escape(byte) => return at,
                 Self::Fields {
                     is_line_empty: true,
@@ -71,18 +64,33 @@ impl Position {
                     *self = Self::Method;
                     return at + 1;
                 }
-                Self::Body(left) => skip(left).map_or(Self::Method, Self::Body),
-                Self::Chunk(left) => skip(left).map_or(Self::CHUNK_SIZE, Self::Chunk),
-                text => text.after(byte),
-            };
-            at += step;
+                Self::Body(left) | Self::Chunk(left) => {
+                    let data_len = usize::try_from(left).unwrap_or(usize::MAX);
+                    let skipped = data_len.min(bytes.len() - at);
+                    *self = self.with_data_left(left - skipped as u64);
+                    at += skipped;
+                }
+                in_line => {
+                    *self = in_line.after(byte);
+                    at += 1;
+                }
+            }
         }
         at
     }
 
+    /// Returns the position in this body or chunk at which `left` bytes remain, or the one after its end if none do.
+    fn with_data_left(self, left: u64) -> Self {
+        match self {
+            Self::Chunk(_) if left == 0 => Self::CHUNK_SIZE,
+            Self::Chunk(_) => Self::Chunk(left),
+            _ => Self::of_body(Some(left)),
+        }
+    }
+
     /// Returns the position after one byte of a line. Malformed lines do not matter, since hyper ends the connection.
     fn after(self, byte: u8) -> Self {
-        let is_empty_after = |was_empty| byte == b'\n' || was_empty && byte == b'\r';
+        let is_empty_after = |was_empty| byte == b'\n' || (was_empty && byte == b'\r');
         match self {
             Self::Method if byte == b' ' => Self::Target,
             Self::Target if byte <= b' ' => Self::Fields {
@@ -94,6 +102,7 @@ impl Position {
             Self::ChunkSize { size: 0, .. } if byte == b'\n' => Self::Trailers {
                 is_line_empty: true,
             },
+            // Two bytes of line end follow the data.
             Self::ChunkSize { size, .. } if byte == b'\n' => Self::Chunk(size.saturating_add(2)),
             Self::ChunkSize {
                 size,
@@ -148,22 +157,24 @@ pub(super) fn poll_read<T: AsyncRead + Unpin>(
     let start = buf.filled().len();
     loop {
         ready!(Pin::new(&mut *io).poll_read(cx, buf))?;
-        let read = &buf.filled()[start..];
+        let received = &buf.filled()[start..];
         let mut next = position.get();
-        let (passed, rest) = read.split_at(next.advance(read));
+        let passed_len = next.advance(received);
         position.set(next);
-        if rest.is_empty() {
+        let held_back = &received[passed_len..];
+        if held_back.is_empty() {
             return Poll::Ready(Ok(()));
         }
+        // These bytes go back to the connection for the next read. If they begin in a target, that is escaped.
         let target_len = match next {
-            Position::Target => rest.iter().take_while(|byte| **byte > b' ').count(),
+            Position::Target => held_back.iter().take_while(|byte| **byte > b' ').count(),
             _ => 0,
         };
-        let (target, rest) = rest.split_at(target_len);
-        io.unread([&escape_target(target), rest].concat().into());
-        let end = start + passed.len();
-        buf.set_filled(end);
-        if end > start {
+        let (target, after_target) = held_back.split_at(target_len);
+        io.unread([&escape_target(target), after_target].concat().into());
+        buf.set_filled(start + passed_len);
+        // An empty read would mean the end of the connection.
+        if passed_len > 0 {
             return Poll::Ready(Ok(()));
         }
     }

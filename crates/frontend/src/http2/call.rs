@@ -3,6 +3,7 @@ use std::cell::RefCell;
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
@@ -14,7 +15,7 @@ use crate::decoded_requests;
 use crate::message::Message;
 use crate::method::{Method, MethodKind};
 use crate::metrics::CallStart;
-use crate::remainder::Pieces;
+use crate::remainder::{Pieces, Remainder};
 use crate::request_budget::{Reservation, keeps_reservation};
 use crate::send_buffer::ByteBudget;
 use crate::service_api::{LocalBoxFuture, Service, UnaryResponse};
@@ -147,17 +148,17 @@ impl<S: Service> Unary<S> {
 
     /// Advances the call: receives the request, polls the handler, sends the response. Ready when it has ended.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let answer = match &mut self.step {
+        let mut result = match self.step {
             Step::Receiving(..) => self.poll_receive(cx),
             Step::Handling(_) => Poll::Pending,
             Step::Sending(..) => return self.poll_send(cx),
             Step::Done => return Poll::Ready(()),
         };
-        let answer = match &mut self.step {
-            Step::Handling(future) => future.as_mut().poll(cx),
-            _ => answer,
-        };
-        match answer {
+        // `poll_receive` may have just started the handler.
+        if let Step::Handling(handler) = &mut self.step {
+            result = handler.as_mut().poll(cx);
+        }
+        match result {
             Poll::Ready(result) => self.respond(cx, result),
             Poll::Pending if self.context.check_expired(cx) => {
                 self.respond(cx, Err(Status::CONTEXT_DEADLINE_EXCEEDED))
@@ -207,6 +208,7 @@ impl<S: Service> Unary<S> {
         let unsent = &self.context.connection.unsent;
         let is_held_back = !has_small_response(self.method)
             && unsent.poll_calls_resumed(cx, &mut self.paused).is_pending();
+        // While a call is held back, its request stays unread if it may. Otherwise the request is read and kept.
         let body = match received.take() {
             Some(body) => body,
             None if is_held_back && inbound.may_stay_unread() => return Poll::Pending,
@@ -252,22 +254,29 @@ impl<S: Service> Unary<S> {
                 &result,
             );
         }
-        let sent = result
-            .and_then(Message::check_size)
-            .and_then(|mut message| {
-                let remainder = message.take_remainder();
-                self.response.send(message, &connection.unsent)?;
-                Ok(remainder)
-            });
-        if let Ok(Some(remainder)) = sent {
-            self.step = Step::Sending(
-                remainder.start(),
-                ByteBudget::for_stream(&connection.unsent),
-            );
-            return self.poll_send(cx);
+        match self.send_first_part(result) {
+            Ok(Some(remainder)) => {
+                let pieces = remainder.start();
+                let unsent = ByteBudget::for_stream(&self.context.connection.unsent);
+                self.step = Step::Sending(pieces, unsent);
+                return self.poll_send(cx);
+            }
+            Ok(None) => self.response.finish(Ok(())),
+            Err(status) => self.response.finish(Err(status)),
         }
-        self.response.finish(sent.map(drop));
         Poll::Ready(())
+    }
+
+    /// Sends a successful response, or the beginning of a large one. Returns the remainder in that case.
+    fn send_first_part(
+        &mut self,
+        result: Result<Message, Status>,
+    ) -> Result<Option<Arc<dyn Remainder>>, Status> {
+        let mut message = result?.check_size()?;
+        let remainder = message.take_remainder();
+        self.response
+            .send(message, &self.context.connection.unsent)?;
+        Ok(remainder)
     }
 }
 
@@ -321,6 +330,7 @@ impl Stream {
             Poll::Pending if self.context.check_expired(cx) => {
                 Some(Err(Status::CONTEXT_DEADLINE_EXCEEDED))
             }
+            // The client has reset the stream, so it gets no status.
             Poll::Pending if self.response.borrow().poll_closed(cx).is_ready() => None,
             Poll::Pending => return Poll::Pending,
         };

@@ -182,8 +182,9 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
     fn poll_once(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if let Some(reason) = self.state.close_reason() {
             if !self.is_closing {
-                let text = reason.as_bytes();
-                self.http2.http2().go_away(ErrorCode::NO_ERROR, text);
+                self.http2
+                    .http2()
+                    .go_away(ErrorCode::NO_ERROR, reason.as_bytes());
                 // The client does not read, so it gets the frame only if the socket has room.
                 let _ = self.poll_write(cx);
             }
@@ -212,13 +213,15 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         if let Poll::Ready(end) = self.poll_requests(cx) {
             return Poll::Ready(end);
         }
+        // Polls the woken calls, and drops those that have ended.
         while let Poll::Ready(Some(())) = Pin::new(&mut self.calls).poll_next(cx) {}
         self.http2.http2().detach_unread_data();
         if self.client.unsent.has_exceeded_hard_limit() {
             self.state.close("too many unread responses on a stream");
         }
         self.watch_waiting_requests(cx);
-        if !self.defer_flush() && matches!(self.poll_flush(cx), Poll::Ready(Err(_))) {
+        let is_flush_deferred = self.defer_flush();
+        if !is_flush_deferred && let Poll::Ready(Err(_)) = self.poll_flush(cx) {
             return Poll::Ready(End::Lost);
         }
         if self.http2.http2().is_finished() {
@@ -227,16 +230,18 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         Poll::Pending
     }
 
-    /// Makes sure that requests which wait for memory do not keep the peer from freeing it.
+    /// Runs the stall detector while requests wait for memory, since they could keep the client from freeing that memory.
     fn watch_waiting_requests(&mut self, cx: &mut Context<'_>) {
         let requests = &*self.requests;
         let unsent = &*self.client.unsent;
         if !requests.has_waiters() {
             self.stall_detector = None;
-            return requests.relax();
+            requests.relax();
+            return;
         }
-        let new = || Box::new(StallDetector::new(requests, unsent));
-        let detector = self.stall_detector.get_or_insert_with(new);
+        let detector = self
+            .stall_detector
+            .get_or_insert_with(|| Box::new(StallDetector::new(requests, unsent)));
         detector.poll(cx, &self.http2, requests, unsent);
     }
 
@@ -290,12 +295,14 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
 
     /// Returns true if the thread is overloaded, and this connection has many writes in progress.
     fn adds_to_overload(&self) -> bool {
+        if self.calls.len() <= LIGHT_WRITES_MAX || self.service.load_shedder().is_none() {
+            return false;
+        }
         let mut writes = self.calls.iter().filter(|call| call.is_write());
-        self.calls.len() > LIGHT_WRITES_MAX
-            && self.service.load_shedder().is_some()
-            && writes.nth(LIGHT_WRITES_MAX).is_some()
+        writes.nth(LIGHT_WRITES_MAX).is_some()
     }
 
+    /// Returns the amount of work that the connection may do in `turn`.
     fn limits_of(&self, turn: &Turn) -> TurnLimits {
         let (steps_max, reads_max) = match turn {
             Turn::Short => (SHORT_TURN_STARTS_MAX, SHORT_TURN_READS_MAX),
@@ -315,11 +322,12 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
     /// no more input, and ready when the turn is used up before. Fails if the connection must end.
     fn poll_use_turn(&mut self, cx: &mut Context<'_>, limits: TurnLimits) -> Poll<Result<(), End>> {
         let mut reads = 0;
-        let mut timed_since = None;
+        let mut first_clock_read = None;
         for step in 1..=limits.steps_max {
             if step % STARTS_PER_CLOCK_READ == 0 {
                 let now = Instant::now();
-                if now - *timed_since.get_or_insert(now) > POLL_TIME_MAX {
+                let since = *first_clock_read.get_or_insert(now);
+                if now - since > POLL_TIME_MAX {
                     break;
                 }
             }
@@ -419,8 +427,10 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
     /// Writes the output, shuts down the sending side, and reads until the client closes the connection too. The system resets
     /// a connection that is closed with unread data, and the client could lose the last responses.
     fn poll_close(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let flushed = ready!(self.poll_write(cx));
-        if flushed.is_err() || ready!(Pin::new(&mut self.io).poll_shutdown(cx)).is_err() {
+        if ready!(self.poll_write(cx)).is_err() {
+            return Poll::Ready(());
+        }
+        if ready!(Pin::new(&mut self.io).poll_shutdown(cx)).is_err() {
             return Poll::Ready(());
         }
         let buffer = &mut *self.thread.read_buffer.borrow_mut();
@@ -428,9 +438,10 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
             buffer.clear();
             buffer.reserve(READ_BYTES);
             match pin!(self.io.read_buf(buffer)).poll(cx) {
+                Poll::Ready(Ok(0) | Err(_)) => return Poll::Ready(()),
+                Poll::Ready(Ok(_discarded_bytes)) => {}
                 Poll::Pending if self.thread.waits_for_clients() => return Poll::Pending,
-                Poll::Ready(Ok(1..)) => {}
-                Poll::Pending | Poll::Ready(_) => return Poll::Ready(()),
+                Poll::Pending => return Poll::Ready(()),
             }
         }
         cx.waker().wake_by_ref();

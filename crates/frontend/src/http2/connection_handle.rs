@@ -104,11 +104,13 @@ impl ConnectionState {
             log,
             now_ms,
         ));
-        (state.clone(), async move {
-            while state.close_reason().is_none() {
+        let observed = state.clone();
+        let must_close = async move {
+            while observed.close_reason().is_none() {
                 changed.notified().await;
             }
-        })
+        };
+        (state, must_close)
     }
 
     fn with_task(task: Task, unsent: Rc<ByteBudget>, log: ClientLog, now_ms: u64) -> Self {
@@ -147,23 +149,27 @@ impl ConnectionState {
         {
             connection.http2().free_spare_memory();
         }
-        if options.keepalive_interval_ms == 0 || matches!(self.task, Task::Http1(_)) {
-            return;
+        if options.keepalive_interval_ms > 0 && matches!(self.task, Task::Http2(_)) {
+            self.check_keepalive(now_ms, options);
         }
+    }
+
+    /// Requests a ping if the client has been silent for the keep-alive interval, and closes the connection if that ping times out.
+    fn check_keepalive(&self, now_ms: u64, options: &Options) {
         let last_read_ms = self.last_read_ms.get();
-        match self.ping_sent_ms.get() {
-            // Any frame since the ping shows that the client is alive.
-            Some(sent) if last_read_ms >= sent => self.ping_sent_ms.set(None),
-            Some(sent) if now_ms >= sent.saturating_add(options.keepalive_timeout_ms) => {
-                self.close("no response to a keep-alive ping");
-            }
-            Some(_) => {}
-            None if now_ms >= last_read_ms.saturating_add(options.keepalive_interval_ms) => {
+        let Some(ping_sent_ms) = self.ping_sent_ms.get() else {
+            if now_ms >= last_read_ms.saturating_add(options.keepalive_interval_ms) {
                 self.ping_sent_ms.set(Some(now_ms));
                 self.wants_ping.set(true);
                 self.task.wake();
             }
-            None => {}
+            return;
+        };
+        if last_read_ms >= ping_sent_ms {
+            // Any frame since the ping shows that the client is alive.
+            self.ping_sent_ms.set(None);
+        } else if now_ms >= ping_sent_ms.saturating_add(options.keepalive_timeout_ms) {
+            self.close("no response to a keep-alive ping");
         }
     }
 
@@ -171,17 +177,17 @@ impl ConnectionState {
     /// connection only if ending single streams cannot help.
     fn reclaim_memory(&self, now_ms: u64, options: &Options, memory: MemoryPressure) {
         // Both must run at every inspection, since they record since when a client is slow.
-        let slow = Duration::from_millis(self.measure_slow_ms(now_ms));
+        let slow_for = Duration::from_millis(self.measure_slow_ms(now_ms));
         let stalled_ms = self.measure_stalled_ms(now_ms);
-        let is_awaited = memory.slow_limit.is_some();
-        let is_blocking = is_awaited && self.unsent.connection_usage().has_memory();
-        if memory.is_short && stalled_ms >= options.stall_ms
-            || is_blocking && stalled_ms >= BLOCKING_STALL_MS
-        {
+        let is_memory_awaited = memory.slow_limit.is_some();
+        let blocks_others = is_memory_awaited && self.unsent.connection_usage().has_memory();
+        let stalls_in_shortage = memory.is_short && stalled_ms >= options.stall_ms;
+        let stalls_others = blocks_others && stalled_ms >= BLOCKING_STALL_MS;
+        if stalls_in_shortage || stalls_others {
             return self.close("the client stopped reading while response memory was low");
         }
         // The limit decreases while reads wait, so the clients that are furthest behind come first.
-        if memory.slow_limit.is_some_and(|limit| slow >= limit) {
+        if memory.slow_limit.is_some_and(|limit| slow_for >= limit) {
             let reason = "large responses are read too slowly while others wait for memory";
             self.paced_ms.set(now_ms);
             if matches!(self.task, Task::Http1(_)) {
@@ -191,19 +197,24 @@ impl ConnectionState {
         }
         let reason = "responses are not read while other calls wait for their memory";
         self.end_streams(reason, |http2| {
-            self.unread_streams.check(http2, &self.unsent, is_awaited)
+            self.unread_streams
+                .check(http2, &self.unsent, is_memory_awaited)
         });
     }
 
-    /// Calls `end` for an HTTP/2 connection with unread responses. It returns the number of streams that it has ended.
+    /// Calls `end` if this is an HTTP/2 connection with unread responses. `end` returns the number of streams that it has ended,
+    /// which is logged with `reason`.
     fn end_streams(
         &self,
         reason: &'static str,
         end: impl FnOnce(&mut Connection<SendBuf>) -> usize,
     ) {
-        let (Task::Http2(connection), 1..) = (&self.task, self.unsent.bytes()) else {
+        let Task::Http2(connection) = &self.task else {
             return;
         };
+        if self.unsent.bytes() == 0 {
+            return;
+        }
         let count = end(&mut connection.http2());
         if count > 0 {
             self.log.ended_streams(reason, count);
@@ -216,15 +227,15 @@ impl ConnectionState {
     /// Restarts the measurement if the client has caught up or has no large response.
     fn measure_slow_ms(&self, now_ms: u64) -> u64 {
         let sent = self.unsent.connection_usage().sent();
-        let since_ms = now_ms.saturating_sub(self.paced_ms.get());
-        let read = sent.wrapping_sub(self.sent_large.get());
-        let read_ms = read.saturating_mul(1_000) / PACE_BYTES_PER_S;
-        if self.unsent.reserved_bytes() == 0 || read_ms > since_ms {
+        let elapsed_ms = now_ms.saturating_sub(self.paced_ms.get());
+        let read_bytes = sent.wrapping_sub(self.sent_large.get());
+        let at_pace_ms = read_bytes.saturating_mul(1_000) / PACE_BYTES_PER_S;
+        if self.unsent.reserved_bytes() == 0 || at_pace_ms > elapsed_ms {
             self.sent_large.set(sent);
             self.paced_ms.set(now_ms);
             return 0;
         }
-        since_ms - read_ms
+        elapsed_ms - at_pace_ms
     }
 
     /// Closes the connection at once. Logs the reason, unless it was closing already.
@@ -240,11 +251,9 @@ impl ConnectionState {
     /// may have arrived and not been read.
     pub(crate) fn restart_timeouts(&self, now_ms: u64) {
         let last_read_ms = self.last_read_ms.get();
-        if self
-            .ping_sent_ms
-            .get()
-            .is_some_and(|sent| last_read_ms < sent)
-        {
+        let ping_sent_ms = self.ping_sent_ms.get();
+        let is_ping_unanswered = ping_sent_ms.is_some_and(|sent_ms| last_read_ms < sent_ms);
+        if is_ping_unanswered {
             self.ping_sent_ms.set(Some(now_ms));
         }
         self.last_progress_ms.set(now_ms);
@@ -255,7 +264,10 @@ impl ConnectionState {
     /// although responses wait.
     fn measure_stalled_ms(&self, now_ms: u64) -> u64 {
         let sent = self.unsent.sent();
-        if self.unsent.bytes() == 0 || sent != self.sent.replace(sent) {
+        if self.unsent.bytes() == 0 {
+            self.last_progress_ms.set(now_ms);
+        } else if sent != self.sent.get() {
+            self.sent.set(sent);
             self.last_progress_ms.set(now_ms);
         }
         now_ms.saturating_sub(self.last_progress_ms.get())
@@ -299,10 +311,9 @@ impl ConnectionState {
 
     /// Records that only PING acks are to be written. Returns true if the last time was longer ago than an ack may wait.
     pub(super) fn is_rare_ping(&self, now_ms: u64) -> bool {
-        now_ms
-            >= self
-                .frequent_pings_until_ms
-                .replace(now_ms + PING_ACK_DELAY_MS)
+        let is_rare = now_ms >= self.frequent_pings_until_ms.get();
+        self.frequent_pings_until_ms.set(now_ms + PING_ACK_DELAY_MS);
+        is_rare
     }
 
     /// Marks the flush as deferred. Returns true if it was not marked before; the caller must then schedule it.

@@ -82,6 +82,7 @@ impl Turns {
     /// up behind other busy ones must wait.
     pub(super) fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<Turn> {
         let Some(waiting) = &mut self.waiting else {
+            // The connection is not queued, so its last turn has reached the end of its input.
             self.busy_since = None;
             if self.queue.semaphore.available_permits() == 0 {
                 return Poll::Ready(Turn::Short);
@@ -95,10 +96,12 @@ impl Turns {
         let _permit = ready!(waiting.as_mut().poll(cx));
         self.waiting = None;
         let now = Instant::now();
-        let busy_for = |since: Option<Instant>| since.map_or(Duration::ZERO, |at| now - at);
-        let backlog = if busy_for(self.busy_since) >= BACKLOG_TIME {
+        let busy_for = |since: Option<Instant>| since.map_or(Duration::ZERO, |since| now - since);
+        let connection_busy_for = busy_for(self.busy_since);
+        let thread_busy_for = busy_for(self.queue.busy_since.get());
+        let backlog = if connection_busy_for >= BACKLOG_TIME {
             InputBacklog::ThisConnection
-        } else if THREAD_BACKLOG_TIME.contains(&busy_for(self.queue.busy_since.get())) {
+        } else if THREAD_BACKLOG_TIME.contains(&thread_busy_for) {
             InputBacklog::AllConnections
         } else {
             InputBacklog::None
@@ -111,7 +114,10 @@ impl Turns {
     pub(super) fn wait_for_next(&mut self, cx: &mut Context<'_>, ended: Turn) {
         drop(ended);
         let since = *self.busy_since.get_or_insert_with(Instant::now);
-        self.queue.busy_since.update(|first| first.or(Some(since)));
+        if self.queue.busy_since.get().is_none() {
+            self.queue.busy_since.set(Some(since));
+        }
+        // The first poll takes the place in the queue and registers the waker.
         let is_pending = self.join_queue().as_mut().poll(cx).is_pending();
         assert!(is_pending, "the future yields before it ends");
     }
@@ -128,6 +134,7 @@ impl Turns {
         self.join_queue();
     }
 
+    /// Stores and returns the future of the next turn. It yields once after it has the permit, so the sockets are polled first.
     fn join_queue(&mut self) -> &mut NextTurn {
         let semaphore = self.queue.semaphore.clone();
         self.waiting.insert(Box::pin(async move {

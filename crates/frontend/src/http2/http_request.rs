@@ -162,9 +162,10 @@ impl Body for StreamBody {
     }
 
     fn size_hint(&self) -> SizeHint {
-        let left =
-            |length: u64| SizeHint::with_exact(length.saturating_sub(self.read_bytes as u64));
-        self.length.map(left).unwrap_or_default()
+        match self.length {
+            Some(length) => SizeHint::with_exact(length.saturating_sub(self.read_bytes as u64)),
+            None => SizeHint::default(),
+        }
     }
 }
 
@@ -182,19 +183,19 @@ impl BodyWriter<'_> {
     async fn send(&self, response: Response<HttpBody>, is_head: bool) -> Result<(), StreamClosed> {
         let (head, mut body) = response.into_parts();
         let length = body.size_hint().exact().map(|length| length.to_string());
-        let fields = head.headers.iter();
-        let fields = [(":status", head.status.as_str().as_bytes())]
-            .into_iter()
-            .chain(fields.map(|(name, value)| (name.as_str(), value.as_bytes())))
-            .chain(
-                length
-                    .iter()
-                    .map(|text| ("content-length", text.as_bytes())),
-            );
+        let status = (":status", head.status.as_str().as_bytes());
+        let headers = head
+            .headers
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_bytes()));
+        let content_length = length
+            .as_ref()
+            .map(|text| ("content-length", text.as_bytes()));
+        let fields = std::iter::once(status).chain(headers).chain(content_length);
         self.stream
             .send(|http2, id| http2.send_header(id, fields, false))?;
         while !is_head && let Some(frame) = body.frame().await {
-            let Ok(Ok(data)) = frame.map(Frame::into_data) else {
+            let Some(data) = frame.ok().and_then(|frame| frame.into_data().ok()) else {
                 // The client must not take the part that it has for the whole body.
                 return self.stream.send(|http2, id| {
                     http2.cancel(id);

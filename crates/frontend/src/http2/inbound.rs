@@ -91,6 +91,7 @@ impl MessageStream {
             ready!(self.permit.poll_reserve(cx, length))?;
             self.reader.allocate();
             let Poll::Ready(data) = self.stream.poll_data(cx) else {
+                // The request has memory for its missing bytes, so the flow-control window may open that far.
                 if self.permit.has_reservation() {
                     let missing = length - self.reader.unfinished_bytes();
                     self.stream.expect_data(missing);
@@ -106,6 +107,7 @@ impl MessageStream {
         }
     }
 
+    /// Returns the status of a request that ends in the middle of a message.
     fn truncated_message_error(&self) -> Status {
         let code = if self.method.kind() == MethodKind::Unary {
             Code::Unknown

@@ -35,6 +35,7 @@ pub(super) struct PingPolicy {
     /// True if a ping that is not too early clears the strikes.
     is_lenient: bool,
     last_ping_ms: Option<u64>,
+    /// True if a response was sent since the last ping.
     is_reset: bool,
     strikes: u32,
     settings: u32,

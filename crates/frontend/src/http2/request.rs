@@ -52,6 +52,7 @@ pub(super) fn validate_headers(head: &RequestHead) -> Result<Accepted, Box<Rejec
     let first = |name: &str| head.get(name).map(|value| &value[..]);
     let request_type = first("content-type").unwrap_or(b"");
     let content_type = content_type(request_type);
+    // A rejection also has a gRPC content type if the request has none.
     let response_type = content_type
         .clone()
         .unwrap_or(Bytes::from_static(GRPC.as_bytes()));
@@ -143,22 +144,26 @@ fn find_method(path: &[u8]) -> Result<Method, Status> {
 /// Returns the error text for a request with more than one `host` field; `None` for other requests.
 fn several_hosts(head: &RequestHead) -> Option<String> {
     let hosts = head.values("host").count();
-    (hosts > 1).then(|| {
-        let authorities = usize::from(head.authority.is_some());
-        format!(
-            "num values of :authority: {authorities}, num values of host: {hosts}, both must only have 1 value as per HTTP/2 spec"
-        )
-    })
+    if hosts <= 1 {
+        return None;
+    }
+    let authorities = usize::from(head.authority.is_some());
+    Some(format!(
+        "num values of :authority: {authorities}, num values of host: {hosts}, both must only have 1 value as per HTTP/2 spec"
+    ))
 }
 
 /// Returns the content type of the response, or `None` if `request_type` is not a gRPC type.
 fn content_type(request_type: &[u8]) -> Option<Bytes> {
-    let rest = request_type.strip_prefix(GRPC.as_bytes())?;
-    match rest.split_first() {
-        None | Some((b'+' | b';', b"")) => Some(Bytes::from_static(GRPC.as_bytes())),
-        Some((b'+' | b';', subtype)) => Some([GRPC.as_bytes(), b"+", subtype].concat().into()),
-        Some(_) => None,
+    let subtype = match request_type.strip_prefix(GRPC.as_bytes())? {
+        [] => &[],
+        [b'+' | b';', subtype @ ..] => subtype,
+        _ => return None,
+    };
+    if subtype.is_empty() {
+        return Some(Bytes::from_static(GRPC.as_bytes()));
     }
+    Some([GRPC.as_bytes(), b"+", subtype].concat().into())
 }
 
 /// Returns true if the `grpc-encoding` is gzip, and false if it is missing, empty or `identity`. Fails for any other: like

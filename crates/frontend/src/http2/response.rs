@@ -94,8 +94,9 @@ impl ResponseWriter {
         let error = end.err();
         let code = error.as_ref().map_or(Code::Ok, Status::code);
         self.count_end(code);
+        let previous_state = std::mem::replace(&mut self.state, SendState::Closed);
         // An error means that the client is gone.
-        let _ = match std::mem::replace(&mut self.state, SendState::Closed) {
+        let _ = match previous_state {
             SendState::Idle => {
                 send_trailers_only(&self.stream, 200, &self.content_type, error.as_ref())
             }
@@ -172,11 +173,14 @@ pub(super) fn with_trailers_only<T>(
         200 => "200".into(),
         other => other.to_string().into(),
     };
-    with_status(error, |status| {
-        let mut header = [(STATUS, http_status.as_bytes()); 4];
-        header[1] = (CONTENT_TYPE, content_type);
-        let len = 2 + status.len();
-        header[2..len].copy_from_slice(status);
+    let http_field = (STATUS, http_status.as_bytes());
+    let type_field = (CONTENT_TYPE, content_type);
+    with_status(error, |grpc_fields| {
+        // One or two gRPC fields replace the placeholders. The array avoids an allocation.
+        let placeholder = ("", &b""[..]);
+        let mut header = [http_field, type_field, placeholder, placeholder];
+        let len = 2 + grpc_fields.len();
+        header[2..len].copy_from_slice(grpc_fields);
         send(&header[..len])
     })
 }

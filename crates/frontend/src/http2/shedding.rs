@@ -28,13 +28,20 @@ pub(super) fn receive(
     thread: &ThreadState,
 ) -> Result<(), Error> {
     let status = Status::REQUEST_TOO_MANY_REQUESTS;
-    // Requests in a row mostly have the same header.
-    let mut last: Option<(Arc<RequestHead>, Option<Caller>)> = None;
+    // Requests in a row mostly have the same header, so the caller of the last header is cached.
+    let mut cached: Option<(Arc<RequestHead>, Option<Caller>)> = None;
     let applies_to = &mut |head: &Arc<RequestHead>, body: &[u8]| {
-        last.take_if(|(known, _)| !Arc::ptr_eq(known, head));
+        if let Some((cached_head, _)) = &cached
+            && !Arc::ptr_eq(cached_head, head)
+        {
+            cached = None;
+        }
         let (_, caller) =
-            last.get_or_insert_with(|| (head.clone(), caller(&shedder, connection, head)));
-        let (Some((method, call, user)), Some(message)) = (caller, only_message(body)) else {
+            cached.get_or_insert_with(|| (head.clone(), caller(&shedder, connection, head)));
+        let Some((method, call, user)) = caller else {
+            return false;
+        };
+        let Some(message) = only_message(body) else {
             return false;
         };
         let is_refused = shedder.0.try_refuse(call, user, *method, message);

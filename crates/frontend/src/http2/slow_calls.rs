@@ -42,19 +42,21 @@ pub(crate) fn report(
     result: &Result<Message, Status>,
 ) {
     // These calls are rejected before their request is read, so the report has no details.
-    let early = [Status::NOT_SUPPORTED_FOR_LEARNER, Status::NO_LEADER];
-    let is_early = matches!(result, Err(status) if early.contains(status));
-    let about = (!is_early).then(|| CallDetails::from_call(method, request, result.as_ref().ok()));
-    let about = about.flatten().unwrap_or(CallDetails::UNKNOWN);
+    let early_rejections = [Status::NOT_SUPPORTED_FOR_LEARNER, Status::NO_LEADER];
+    let details = match result {
+        Err(status) if early_rejections.contains(status) => None,
+        _ => CallDetails::from_call(method, request, result.as_ref().ok()),
+    };
+    let details = details.unwrap_or(CallDetails::UNKNOWN);
     metrics.report(Report::SlowCall {
         took,
         remote,
         method: method.path(),
-        request_count: about.request_count,
-        request_bytes: about.request_bytes,
-        response_count: about.response_count,
-        response_bytes: about.response_bytes,
-        request: about.request,
+        request_count: details.request_count,
+        request_bytes: details.request_bytes,
+        response_count: details.response_count,
+        response_bytes: details.response_bytes,
+        request: details.request,
         is_routine: metrics.reports_calls(),
     });
 }
@@ -91,7 +93,7 @@ impl CallDetails {
         match method {
             Method::KvRange => {
                 details.request = range_text(&pb::RangeRequest::decode(body).ok()?);
-                details.response_count = count(response, |a: pb::RangeResponse| a.count);
+                details.response_count = count(response, |range: pb::RangeResponse| range.count);
             }
             Method::KvPut => {
                 details.request = put_text(&pb::PutRequest::decode(body).ok()?);
@@ -99,15 +101,17 @@ impl CallDetails {
             }
             Method::KvDeleteRange => {
                 details.request = delete_text(&pb::DeleteRangeRequest::decode(body).ok()?);
-                details.response_count = count(response, |a: pb::DeleteRangeResponse| a.deleted);
+                details.response_count =
+                    count(response, |delete: pb::DeleteRangeResponse| delete.deleted);
             }
             Method::KvTxn => {
                 details.request_bytes = 0;
                 // A transaction without a response may have been refused for the size of its decoded form.
-                if let Some(answer) = response {
+                if let Some(response) = response {
                     let txn = pb::TxnRequest::decode(body).ok()?;
                     // Only the branch that was executed counts.
-                    let succeeded = decode::<pb::TxnResponse>(answer).is_some_and(|a| a.succeeded);
+                    let txn_response = decode::<pb::TxnResponse>(response);
+                    let succeeded = txn_response.is_some_and(|response| response.succeeded);
                     let branch = if succeeded {
                         &txn.success
                     } else {

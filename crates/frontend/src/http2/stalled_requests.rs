@@ -40,7 +40,8 @@ impl StallDetector {
         }
     }
 
-    /// Runs a check if it is due, and registers the task for the next one.
+    /// Runs a check if it is due, and registers the task for the next one. While the connection is stalled, it pings the peer,
+    /// and escalates the wait policy as pings are acknowledged without any progress.
     pub(super) fn poll(
         &mut self,
         cx: &mut Context<'_>,
@@ -57,10 +58,11 @@ impl StallDetector {
                 continue;
             }
             let mut http2 = connection.http2();
-            match self.probe {
-                Some(probe) if !http2.is_acknowledged(probe) => continue,
-                Some(_) => self.silent_probes = self.silent_probes.saturating_add(1),
-                None => {}
+            if let Some(probe) = self.probe {
+                if !http2.is_acknowledged(probe) {
+                    continue;
+                }
+                self.silent_probes = self.silent_probes.saturating_add(1);
             }
             self.probe = Some(http2.probe());
             match self.silent_probes {
@@ -75,9 +77,12 @@ impl StallDetector {
     fn check_is_stalled(&mut self, requests: &RequestQuota, unsent: &ByteBudget) -> bool {
         let awaits_reader = unsent.bytes() > 0
             && (unsent.has_waiting_sender() || unsent.connection_usage().has_waiters());
-        let has_read = std::mem::replace(&mut self.sent, unsent.sent()) != self.sent;
-        let has_sent = std::mem::replace(&mut self.pieces, requests.pieces()) != self.pieces;
-        let has_progress = has_sent || (awaits_reader && has_read);
-        (awaits_reader || requests.has_incomplete()) && !has_progress
+        let peer_has_read = unsent.sent() != self.sent;
+        let peer_has_sent = requests.pieces() != self.pieces;
+        self.sent = unsent.sent();
+        self.pieces = requests.pieces();
+        let has_progress = peer_has_sent || (awaits_reader && peer_has_read);
+        let awaits_peer = awaits_reader || requests.has_incomplete();
+        awaits_peer && !has_progress
     }
 }

@@ -18,7 +18,7 @@ pub(super) struct UnreadStreams {
 }
 
 impl UnreadStreams {
-    /// Checks the streams if other calls wait, and ends those that have been in their way for too long. Returns their number.
+    /// Ends the streams that have been blocked for too many checks while other calls wait for them. Returns their number.
     /// `is_memory_awaited` is true if any call of the server waits for the memory of large responses.
     pub(super) fn check(
         &self,
@@ -32,26 +32,35 @@ impl UnreadStreams {
             .probe
             .get()
             .is_some_and(|probe| !http2.is_acknowledged(probe));
-        if is_probing || unsent.bytes() == 0 || !(is_memory_awaited || has_waiting_sender) {
+        let do_others_wait = is_memory_awaited || has_waiting_sender;
+        if is_probing || unsent.bytes() == 0 || !do_others_wait {
             return 0;
         }
         if !http2.check_blocked_streams() {
             return 0;
         }
         self.probe.set(Some(http2.probe()));
-        let is_unread = |checks, payload: &SendBuf| match payload.is_of_write() {
-            true => checks >= WRITE_BLOCKED_CHECKS_MAX,
-            false => checks >= BLOCKED_CHECKS_MAX,
-        };
-        let payloads = http2.unsent_payloads();
-        let unread = payloads.filter(|(_, checks, payload)| is_unread(*checks, payload));
-        let unread_bytes: usize = unread.map(|(.., payload)| payload.counted_bytes()).sum();
-        // Otherwise the senders wait for responses that are being read.
-        let are_all_in_the_way = has_waiting_sender && unread_bytes >= unsent.bytes() / 2;
-        abort(http2, |checks, payload| {
-            let is_in_the_way = are_all_in_the_way || (is_memory_awaited && payload.keeps_memory());
-            is_in_the_way && is_unread(checks, payload)
+        let mut unread_bytes = 0;
+        for (_, blocked_checks, payload) in http2.unsent_payloads() {
+            if is_unread(blocked_checks, payload) {
+                unread_bytes += payload.counted_bytes();
+            }
+        }
+        // With less than half of the bytes in unread streams, the senders wait for responses that are being read.
+        let unread_blocks_senders = has_waiting_sender && unread_bytes >= unsent.bytes() / 2;
+        abort(http2, |blocked_checks, payload| {
+            let holds_awaited_memory = is_memory_awaited && payload.keeps_memory();
+            (unread_blocks_senders || holds_awaited_memory) && is_unread(blocked_checks, payload)
         })
+    }
+}
+
+/// Returns true if the stream of a payload has been blocked for so many checks that it counts as unread.
+fn is_unread(blocked_checks: u8, payload: &SendBuf) -> bool {
+    if payload.is_of_write() {
+        blocked_checks >= WRITE_BLOCKED_CHECKS_MAX
+    } else {
+        blocked_checks >= BLOCKED_CHECKS_MAX
     }
 }
 
@@ -62,12 +71,18 @@ pub(super) fn abort_large_reads(http2: &mut Connection<SendBuf>) -> usize {
     })
 }
 
-/// Ends the streams with a payload to which `applies` applies, and returns their number.
-fn abort(http2: &mut Connection<SendBuf>, applies: impl Fn(u8, &SendBuf) -> bool) -> usize {
-    let payloads = http2.unsent_payloads();
-    let chosen = payloads.filter(|(_, checks, payload)| applies(*checks, payload));
-    let mut ids: Vec<_> = chosen.map(|(id, ..)| id).collect();
+/// Ends the streams with a payload that `should_abort` selects, and returns their number. `should_abort` also gets the number of
+/// checks at which the stream was blocked.
+fn abort(http2: &mut Connection<SendBuf>, should_abort: impl Fn(u8, &SendBuf) -> bool) -> usize {
+    let mut ids = Vec::new();
+    for (id, blocked_checks, payload) in http2.unsent_payloads() {
+        if should_abort(blocked_checks, payload) {
+            ids.push(id);
+        }
+    }
     ids.dedup();
-    ids.iter().for_each(|id| http2.abort(*id));
+    for id in &ids {
+        http2.abort(*id);
+    }
     ids.len()
 }

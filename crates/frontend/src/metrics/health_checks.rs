@@ -78,6 +78,7 @@ impl HealthCounters {
         self.last[at].set(u64::from(is_ok));
     }
 
+    /// Writes the counters of `/health`, and the latest result and the counters of each check that has run.
     pub(super) fn write(&self, text: &mut TextEncoder) {
         let [failures, successes] = &self.health;
         text.etcd_metric("etcd_server_health_failures")
@@ -85,19 +86,19 @@ impl HealthCounters {
         text.etcd_metric("etcd_server_health_success")
             .sample(&[], successes.get());
         text.etcd_metric("etcd_server_healthcheck");
-        let was_run = |at: usize| self.runs[at].iter().any(|c| c.get() > 0);
         for check in HealthCheck::all() {
-            let at = usize::from(check as u8);
-            if was_run(at) {
-                text.labelled_sample(&[check.name(), check.page()], self.last[at].get());
+            let index = usize::from(check as u8);
+            let was_run = self.runs[index].iter().any(|runs| runs.get() > 0);
+            if was_run {
+                text.labelled_sample(&[check.name(), check.page()], self.last[index].get());
             }
         }
         text.etcd_metric("etcd_server_healthchecks_total");
         for check in HealthCheck::all() {
-            let at = usize::from(check as u8);
-            for (status, count) in ["error", "success"].iter().zip(&self.runs[at]) {
+            let [failed, succeeded] = &self.runs[usize::from(check as u8)];
+            for (status, count) in [("error", failed), ("success", succeeded)] {
                 if count.get() > 0 {
-                    let labels = [check.name(), *status, check.page()];
+                    let labels = [check.name(), status, check.page()];
                     text.labelled_sample(&labels, count.get());
                 }
             }

@@ -41,7 +41,9 @@ impl ThreadMetrics {
         match refusals.totals.get_mut(&(client, reason)) {
             Some(total) => *total += 1,
             None => {
-                let client = client.filter(|_| refusals.totals.len() < COUNTERS_MAX);
+                // At the limit, further clients share the counter without an address.
+                let has_room = refusals.totals.len() < COUNTERS_MAX;
+                let client = if has_room { client } else { None };
                 *refusals.totals.entry((client, reason)).or_default() += 1;
             }
         }

@@ -181,33 +181,43 @@ impl Registry {
         DurationHistogram::sum_in_seconds(self.threads.iter().map(|thread| of(thread)))
     }
 
+    /// Writes the counters of each gRPC method, and its durations if they are recorded.
     fn write_grpc(&self, text: &mut TextEncoder) {
         text.etcd_metric("grpc_server_handled_total");
         for method in methods() {
             for code in Code::ALL {
                 let [name, service, kind] = labels(method);
-                let value = self.sum(|t| t.handled_total(method, code));
+                let value = self.sum(|thread| thread.handled_total(method, code));
                 text.labelled_sample(&[code.name(), name, service, kind], value);
             }
         }
         text.etcd_metric("grpc_server_msg_received_total");
         for method in methods() {
-            text.labelled_sample(&labels(method), self.sum(|t| t.received_total(method)));
+            text.labelled_sample(
+                &labels(method),
+                self.sum(|thread| thread.received_total(method)),
+            );
         }
         text.etcd_metric("grpc_server_msg_sent_total");
         for method in methods() {
-            text.labelled_sample(&labels(method), self.sum(|t| t.sent_total(method)));
+            text.labelled_sample(
+                &labels(method),
+                self.sum(|thread| thread.sent_total(method)),
+            );
         }
         text.etcd_metric("grpc_server_started_total");
         for method in methods() {
-            text.labelled_sample(&labels(method), self.sum(|t| t.started_total(method)));
+            text.labelled_sample(
+                &labels(method),
+                self.sum(|thread| thread.started_total(method)),
+            );
         }
         if self.options.times_calls {
             text.etcd_metric("grpc_server_handling_seconds");
             for method in methods() {
                 text.labelled_histogram(
                     &labels(method),
-                    &self.sum_durations(|t| t.call_durations(method)),
+                    &self.sum_durations(|thread| thread.call_durations(method)),
                 );
             }
         }
@@ -219,7 +229,7 @@ impl Registry {
         text.etcd_metric("etcd_server_request_duration_seconds");
         for (kind, name) in REQUEST_KINDS.iter().enumerate() {
             for is_ok in [false, true] {
-                let times = self.sum_durations(|t| t.request_durations(kind, is_ok));
+                let times = self.sum_durations(|thread| thread.request_durations(kind, is_ok));
                 if times.count > 0 {
                     let success = if is_ok { "true" } else { "false" };
                     let labels = [success, name];
@@ -228,13 +238,15 @@ impl Registry {
             }
         }
         text.etcd_metric("etcd_server_range_duration_seconds");
-        for (at, success) in ["false", "true"].iter().enumerate() {
-            let times = self.sum_durations(|t| &t.ranges[at]);
+        for (is_ok, success) in [(false, "false"), (true, "true")] {
+            let times = self.sum_durations(|thread| &thread.ranges[usize::from(is_ok)]);
             if times.count > 0 {
                 text.labelled_histogram(&[success], &times);
             }
         }
-        let [ranges, txns, slow] = [0, 1, 2].map(|at| self.sum(|t| t.reads_total()[at]));
+        let ranges = self.sum(|thread| thread.key_ranges.get());
+        let txns = self.sum(|thread| thread.read_txns.get());
+        let slow = self.sum(|thread| thread.slow_reads.get());
         text.add("etcd_mvcc_range_total", ranges);
         text.add("etcd_mvcc_txn_total", txns);
         text.add("etcd_server_slow_apply_total", slow);
@@ -244,7 +256,7 @@ impl Registry {
             (StreamApi::Watch, "watch"),
         ] {
             for (is_send, kind) in [(false, "receive"), (true, "send")] {
-                let failures = self.sum(|t| t.stream_failures_of(api, is_send));
+                let failures = self.sum(|thread| thread.stream_failures_of(api, is_send));
                 if failures > 0 {
                     text.labelled_sample(&[name, kind], failures);
                 }
@@ -256,14 +268,14 @@ impl Registry {
     fn write_watch(&self, text: &mut TextEncoder) {
         let mut sum = ThreadGauges::default();
         for thread in &self.threads {
-            let one = thread.thread_gauges();
-            sum.streams += one.streams;
-            sum.watchers += one.watchers;
-            sum.slow_watchers += one.slow_watchers;
-            sum.watch_lag_s = sum.watch_lag_s.max(one.watch_lag_s);
-            sum.pending_events += one.pending_events;
-            sum.events_sent += one.events_sent;
-            sum.tasks += one.tasks;
+            let gauges = thread.thread_gauges();
+            sum.streams += gauges.streams;
+            sum.watchers += gauges.watchers;
+            sum.slow_watchers += gauges.slow_watchers;
+            sum.watch_lag_s = sum.watch_lag_s.max(gauges.watch_lag_s);
+            sum.pending_events += gauges.pending_events;
+            sum.events_sent += gauges.events_sent;
+            sum.tasks += gauges.tasks;
         }
         for (name, value) in [
             (
@@ -285,34 +297,47 @@ impl Registry {
         for (name, times) in [
             (
                 "control_stream",
-                self.sum_durations(|t| &t.watch_sends.control),
+                self.sum_durations(|thread| &thread.watch_sends.control),
             ),
-            ("progress", self.sum_durations(|t| &t.watch_sends.progress)),
+            (
+                "progress",
+                self.sum_durations(|thread| &thread.watch_sends.progress),
+            ),
             (
                 "watch_stream",
-                self.sum_durations(|t| &t.watch_sends.events),
+                self.sum_durations(|thread| &thread.watch_sends.events),
             ),
         ] {
             text.etcd_metric(&format!("{prefix}_{name}_duration_seconds"))
                 .histogram(&[], &times);
         }
         text.etcd_metric(&format!("{prefix}_watch_stream_duration_per_event_seconds"))
-            .histogram(&[], &self.sum_durations(|t| &t.watch_sends.per_event));
+            .histogram(
+                &[],
+                &self.sum_durations(|thread| &thread.watch_sends.per_event),
+            );
     }
 
     /// Writes the bytes received from and sent to clients, and the numbers of calls by client API version.
     fn write_network(&self, text: &mut TextEncoder) {
-        let received = self.sum(|t| t.bytes_total().0);
+        let mut received = 0;
+        let mut sent = 0;
+        for thread in &self.threads {
+            let (thread_received, thread_sent) = thread.bytes_total();
+            received += thread_received;
+            sent += thread_sent;
+        }
         text.etcd_metric("etcd_network_client_grpc_received_bytes_total")
             .sample(&[], received);
-        let sent = self.sum(|t| t.bytes_total().1);
         text.etcd_metric("etcd_network_client_grpc_sent_bytes_total")
             .sample(&[], sent);
         let mut versions: BTreeMap<Box<str>, [u64; 2]> = BTreeMap::new();
-        for (version, [unary, stream]) in self.threads.iter().flat_map(|t| t.client_requests()) {
-            let counts = versions.entry(version).or_default();
-            counts[0] += unary;
-            counts[1] += stream;
+        for thread in &self.threads {
+            for (version, [unary, stream]) in thread.client_requests() {
+                let [unary_total, stream_total] = versions.entry(version).or_default();
+                *unary_total += unary;
+                *stream_total += stream;
+            }
         }
         text.etcd_metric("etcd_server_client_requests_total");
         for (version, [unary, stream]) in &versions {

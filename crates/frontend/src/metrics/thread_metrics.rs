@@ -141,9 +141,9 @@ pub struct ThreadMetrics {
     requests: Box<[[DurationHistogram; 2]]>,
     /// Durations of ranges: failures, then successes.
     pub(super) ranges: [DurationHistogram; 2],
-    key_ranges: Counter,
-    read_txns: Counter,
-    slow_reads: Counter,
+    pub(super) key_ranges: Counter,
+    pub(super) read_txns: Counter,
+    pub(super) slow_reads: Counter,
     /// Numbers of failures of watch streams and of lease streams, each for receiving and for sending.
     stream_failures: [[Counter; 2]; 2],
     pub(super) watch_sends: WatchSendMetrics,
@@ -237,6 +237,7 @@ impl ThreadMetrics {
         let took = match start.exact {
             Some(exact) => exact.elapsed(),
             None => {
+                // The precise clock is read only if the call may have been slow.
                 let roughly_ms = coarse_ms.saturating_sub(start.coarse_ms) + TICK_MS;
                 if Duration::from_millis(roughly_ms) <= options.slow_call {
                     return None;
@@ -312,8 +313,8 @@ impl ThreadMetrics {
     #[doc(hidden)]
     pub fn watch_sent(&self, sent: WatchSendCounts, took: Duration) {
         let sends = &self.watch_sends;
-        let all = (sent.control + sent.progress + sent.responses).max(1);
-        let share = |count: u64| took.mul_f64(count as f64 / all as f64);
+        let messages = (sent.control + sent.progress + sent.responses).max(1);
+        let share = |count: u64| took.mul_f64(count as f64 / messages as f64);
         for (times, count) in [
             (&sends.control, sent.control),
             (&sends.progress, sent.progress),
@@ -343,20 +344,19 @@ impl ThreadMetrics {
             ClientApiVersion::Unknown | ClientApiVersion::Invalid => "unknown",
         };
         let mut versions = self.versions.lock();
-        let known = versions.iter().position(|(v, _)| &**v == name);
-        let at = known.unwrap_or_else(|| {
-            let name = if versions.len() < API_VERSIONS_MAX {
-                name
-            } else {
-                "unknown"
-            };
-            let existing = versions.iter().position(|(v, _)| &**v == name);
-            existing.unwrap_or_else(|| {
-                versions.push((name.into(), [0; 2]));
-                versions.len() - 1
-            })
+        let position_of = |name: &str| versions.iter().position(|(known, _)| &**known == name);
+        let mut name = name;
+        let mut position = position_of(name);
+        if position.is_none() && versions.len() >= API_VERSIONS_MAX {
+            name = "unknown";
+            position = position_of(name);
+        }
+        let position = position.unwrap_or_else(|| {
+            versions.push((name.into(), [0; 2]));
+            versions.len() - 1
         });
-        versions[at].1[usize::from(is_stream)] += 1;
+        let (_, counts) = &mut versions[position];
+        counts[usize::from(is_stream)] += 1;
     }
 
     /// Sets the gauges of the thread's watch hub and runtime.
@@ -439,11 +439,6 @@ impl ThreadMetrics {
     pub(super) fn stream_failures_of(&self, api: StreamApi, is_send: bool) -> u64 {
         let at = usize::from(api == StreamApi::LeaseKeepAlive);
         self.stream_failures[at][usize::from(is_send)].get()
-    }
-
-    /// Returns the numbers of key ranges read, of reads with more than one range, and of slow reads.
-    pub(super) fn reads_total(&self) -> [u64; 3] {
-        [&self.key_ranges, &self.read_txns, &self.slow_reads].map(Counter::get)
     }
 }
 

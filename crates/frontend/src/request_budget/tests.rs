@@ -43,7 +43,7 @@ fn request_is_refused_only_if_its_client_is_silent_and_others_wait() {
     let [mut first, mut second] = connections(MIB).map(|quota| quota.new_permit());
     let is_refused_within = |permit: &mut RequestPermit, checks| {
         let reservation = permit.reservation.as_mut().unwrap();
-        (0..checks).any(|_| reservation.check_is_in_the_way(&permit.quota))
+        (0..checks).any(|_| reservation.check_should_refuse(&permit.quota))
     };
     assert!(has_memory(&mut first, MIB));
     assert!(!is_refused_within(&mut first, 100));
@@ -62,7 +62,7 @@ fn silent_client_gets_more_time_while_the_others_are_served() {
     for check in 1..=SILENT_CHECKS_MAX {
         assert!(!has_memory(&mut waiting, MIB));
         let reservation = silent.reservation.as_mut().unwrap();
-        let is_refused = reservation.check_is_in_the_way(&silent.quota);
+        let is_refused = reservation.check_should_refuse(&silent.quota);
         assert_eq!(is_refused, check == SILENT_CHECKS_MAX);
         served.finish();
         assert!(has_memory(&mut waiting, MIB));
@@ -91,7 +91,7 @@ fn slow_uploads_give_way_only_while_their_own_budget_has_room() {
         let [slow, next] = permits.get_disjoint_mut([count - 1, count]).unwrap();
         assert!(has_memory(slow, MIB) && !has_memory(next, MIB));
         let reservation = slow.reservation.as_mut().unwrap();
-        reservation.give_way(&slow.quota);
+        reservation.move_to_reserve(&slow.quota);
         assert_eq!(has_memory(next, MIB), count <= RESERVE_FACTOR);
     }
 }

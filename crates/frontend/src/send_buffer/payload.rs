@@ -29,27 +29,25 @@ impl SendBuf {
     pub fn new(message: Message, budget: &Rc<ByteBudget>) -> Self {
         let remaining = message.wire_len();
         let is_of_write = message.is_of_write();
-        let (pieces, room) = message.into_parts();
-        let room = room.or_else(|| {
-            let is_large = remaining >= BUDGETED_BYTES_MIN && !is_of_write;
-            is_large
-                .then(|| budget.usage.try_reserve(remaining))
-                .flatten()
-                .map(Arc::new)
-        });
-        let chunks: VecDeque<MessageChunk> = pieces.into();
+        let (chunks, mut memory_permit) = message.into_parts();
+        if memory_permit.is_none() && remaining >= BUDGETED_BYTES_MIN && !is_of_write {
+            memory_permit = budget.usage.try_reserve(remaining).map(Arc::new);
+        }
+        let chunks: VecDeque<MessageChunk> = chunks.into();
         debug_assert_eq!(
             chunks.iter().map(MessageChunk::len).sum::<usize>(),
             remaining,
             "a message knows its length"
         );
+        let keeps_memory = memory_permit.is_some();
+        let is_reserved = keeps_memory && !is_of_write;
         Self {
             chunks,
             remaining,
-            permit: budget.hold_as(remaining, room.is_some() && !is_of_write),
-            keeps_memory: room.is_some(),
+            permit: budget.hold_as(remaining, is_reserved),
+            keeps_memory,
             is_of_write,
-            _memory_permit: room,
+            _memory_permit: memory_permit,
         }
     }
 
@@ -119,13 +117,12 @@ impl Buf for SendBuf {
         let shared = self.chunks.front().and_then(|chunk| chunk.slice(len));
         let bytes = shared.unwrap_or_else(|| {
             let mut copied = BytesMut::with_capacity(len);
-            let parts = self.chunks.iter().flat_map(|chunk| {
+            for chunk in &self.chunks {
                 let (own, shared) = chunk.parts();
-                [own, shared]
-            });
-            for part in parts {
-                let rest = len - copied.len();
-                copied.extend_from_slice(&part[..part.len().min(rest)]);
+                for part in [own, shared] {
+                    let count = part.len().min(len - copied.len());
+                    copied.extend_from_slice(&part[..count]);
+                }
             }
             copied.freeze()
         });

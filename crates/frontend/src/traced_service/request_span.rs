@@ -75,25 +75,28 @@ impl RequestSpan {
     /// Ends the span with the result of the request. The span of an invalid request is discarded.
     pub(super) fn finish(mut self, result: &Result<Message, Status>) {
         let is_proposed = self.is_write && self.is_accepted;
-        match result {
+        if let Err(status) = result {
             // etcd validates a request before its span begins.
-            Err(status) if !self.is_accepted && status.code() == Code::InvalidArgument => {
-                self.span.discard()
+            if !self.is_accepted && status.code() == Code::InvalidArgument {
+                return self.span.discard();
             }
-            Err(status) if self.is_write && !(is_proposed && is_result_of_apply(status)) => {
-                self.span.record_error(status.message());
+            let was_applied = is_proposed && is_result_of_apply(status);
+            if self.is_write && !was_applied {
+                return self.span.record_error(status.message());
             }
-            _ if is_proposed => {
-                self.span.add_event("Receive raft result");
-                // The member chooses the id if the request has none.
-                if let (Method::LeaseGrant, Ok(response)) = (self.method, result)
-                    && let Ok(granted) =
-                        decode::<pb::LeaseGrantResponse>(&response.to_wire().slice(PREFIX_BYTES..))
-                {
-                    self.span.set_int("id", granted.id);
-                }
+        }
+        if !is_proposed {
+            return;
+        }
+        self.span.add_event("Receive raft result");
+        // The member chooses the id if the request has none.
+        if self.method == Method::LeaseGrant
+            && let Ok(response) = result
+        {
+            let body = response.to_wire().slice(PREFIX_BYTES..);
+            if let Ok(granted) = decode::<pb::LeaseGrantResponse>(&body) {
+                self.span.set_int("id", granted.id);
             }
-            _ => {}
         }
     }
 }
@@ -108,21 +111,23 @@ fn has_only_ranges(txn: &pb::TxnRequest) -> bool {
 /// applied, or its result has not arrived.
 fn is_result_of_apply(status: &Status) -> bool {
     use Code::{Canceled, DeadlineExceeded, Unauthenticated, Unavailable, Unknown};
-    !matches!(
+    let has_no_result = matches!(
         status.code(),
         Canceled | DeadlineExceeded | Unauthenticated | Unavailable | Unknown
-    ) && ![Status::REQUEST_TOO_LARGE, Status::REQUEST_TOO_MANY_REQUESTS].contains(status)
+    );
+    let is_refused =
+        [Status::REQUEST_TOO_LARGE, Status::REQUEST_TOO_MANY_REQUESTS].contains(status);
+    !has_no_result && !is_refused
 }
 
+/// Starts the span of a range as a child of `call`. `is_stream` is true for `RangeStream`.
 fn range(call: &Span, request: &pb::RangeRequest, is_stream: bool) -> Span {
-    let mut span = call.child(
-        SCOPE,
-        if is_stream {
-            "range_streaming"
-        } else {
-            "range"
-        },
-    );
+    let name = if is_stream {
+        "range_streaming"
+    } else {
+        "range"
+    };
+    let mut span = call.child(SCOPE, name);
     span.set_text("range_begin", &request.key);
     span.set_text("range_end", &request.range_end);
     span.set_int("rev", request.revision);
@@ -150,29 +155,19 @@ fn delete_range(call: &Span, request: &pb::DeleteRangeRequest) -> Span {
 /// Starts the span of a transaction as a child of `call`, with its first keys and its numbers of comparisons and operations.
 fn txn(call: &Span, request: &pb::TxnRequest, is_read_only: bool) -> Span {
     let operations = || request.success.iter().filter_map(|op| op.request.as_ref());
-    let described = operations().map(|operation| match operation {
-        Request::RequestRange(range) => ("range", &range.key[..]),
-        Request::RequestPut(put) => ("put", &put.key[..]),
-        Request::RequestDeleteRange(delete) => ("delete_range", &delete.key[..]),
-        Request::RequestTxn(_) => ("txn", &[][..]),
-    });
-    let lease = operations().find_map(|operation| match operation {
+    let first_lease = operations().find_map(|operation| match operation {
         Request::RequestPut(put) => Some(put.lease),
         _ => None,
     });
-    let is_set = |key: &&[u8]| !key.is_empty();
-    let compare_key = request
-        .compare
-        .iter()
-        .map(|compare| &compare.key[..])
-        .find(is_set);
-    let first_key = described.clone().map(|(_, key)| key).find(is_set);
-    let first_type = described.clone().next().map_or("", |(name, _)| name);
+    let mut compare_keys = request.compare.iter().map(|compare| &compare.key[..]);
+    let compare_key = compare_keys.find(|key| !key.is_empty());
+    let first_key = operations().map(key_of).find(|key| !key.is_empty());
+    let first_type = operations().next().map_or("", type_of);
     let mut span = call.child(SCOPE, "txn");
     span.set_text("compare_first_key", compare_key.unwrap_or_default());
     span.set_text("success_first_key", first_key.unwrap_or_default());
     span.set_text("success_first_type", first_type.as_bytes());
-    span.set_int("success_first_lease", lease.unwrap_or(-1));
+    span.set_int("success_first_lease", first_lease.unwrap_or(-1));
     for (key, len) in [
         ("compare_len", request.compare.len()),
         ("success_len", request.success.len()),
@@ -182,6 +177,26 @@ fn txn(call: &Span, request: &pb::TxnRequest, is_read_only: bool) -> Span {
     }
     span.set_bool("read_only", is_read_only);
     span
+}
+
+/// Returns the name of an operation's type in a span.
+fn type_of(operation: &Request) -> &'static str {
+    match operation {
+        Request::RequestRange(_) => "range",
+        Request::RequestPut(_) => "put",
+        Request::RequestDeleteRange(_) => "delete_range",
+        Request::RequestTxn(_) => "txn",
+    }
+}
+
+/// Returns the key of an operation; empty for a nested transaction.
+fn key_of(operation: &Request) -> &[u8] {
+    match operation {
+        Request::RequestRange(range) => &range.key,
+        Request::RequestPut(put) => &put.key,
+        Request::RequestDeleteRange(delete) => &delete.key,
+        Request::RequestTxn(_) => &[],
+    }
 }
 
 fn compact(call: &Span, request: &pb::CompactionRequest) -> Span {

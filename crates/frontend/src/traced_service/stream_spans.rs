@@ -52,23 +52,32 @@ impl StreamSpans {
 
     /// Starts the span for a request message, or ends the span of the watcher that the message cancels.
     pub(crate) fn handle_request(&mut self, body: &Bytes) {
-        if self.method != Method::WatchWatch {
-            if self.method != Method::LeaseKeepAlive {
-                self.requests.clear();
-            }
-            let span = RequestSpan::start(&self.call.0, self.method, body);
-            return self.requests.push_back(span);
+        if self.method == Method::WatchWatch {
+            return self.handle_watch_request(body);
         }
-        match decode(body).map(|request: pb::WatchRequest| request.request_union) {
-            Ok(Some(RequestUnion::CreateRequest(create))) => {
+        // Only a stream of lease renewals has several requests in progress.
+        if self.method != Method::LeaseKeepAlive {
+            self.requests.clear();
+        }
+        let span = RequestSpan::start(&self.call.0, self.method, body);
+        self.requests.push_back(span);
+    }
+
+    /// Starts the span of a new watcher unless the stream has too many, or ends that of a canceled one.
+    fn handle_watch_request(&mut self, body: &Bytes) {
+        let Ok(request) = decode::<pb::WatchRequest>(body) else {
+            return;
+        };
+        match request.request_union {
+            Some(RequestUnion::CreateRequest(create)) => {
                 self.creations += 1;
                 if self.unanswered.len() + self.watchers.len() < WATCH_SPANS_MAX {
-                    self.unanswered
-                        .push_back((self.creations, watch(&self.call.0, &create)));
+                    let span = watch(&self.call.0, &create);
+                    self.unanswered.push_back((self.creations, span));
                 }
             }
-            Ok(Some(RequestUnion::CancelRequest(cancel))) => {
-                drop(self.watchers.remove(&cancel.watch_id))
+            Some(RequestUnion::CancelRequest(cancel)) => {
+                self.watchers.remove(&cancel.watch_id);
             }
             _ => {}
         }
@@ -85,7 +94,9 @@ impl StreamSpans {
             return;
         }
         let mut wire = message.to_wire();
-        while let (Ok(_), Ok(len)) = (wire.try_get_u8(), wire.try_get_u32()) {
+        while let Ok(_compression_flag) = wire.try_get_u8()
+            && let Ok(len) = wire.try_get_u32()
+        {
             let body = wire.split_to(wire.len().min(len as usize));
             if let Ok(response) = decode(&body) {
                 self.handle_watch_response(&response);
@@ -103,13 +114,15 @@ impl StreamSpans {
             return;
         }
         self.responses += 1;
-        match self
-            .unanswered
-            .pop_front_if(|(number, _)| *number == self.responses)
-        {
-            Some((_, span)) if response.canceled => span.discard(),
-            Some((_, span)) => drop(self.watchers.insert(response.watch_id, span)),
-            None => {}
+        // A watcher beyond the limit has no span.
+        let is_answered = |(request_number, _): &mut (u64, Span)| *request_number == self.responses;
+        let Some((_, span)) = self.unanswered.pop_front_if(is_answered) else {
+            return;
+        };
+        if response.canceled {
+            span.discard();
+        } else {
+            self.watchers.insert(response.watch_id, span);
         }
     }
 }
@@ -118,22 +131,19 @@ impl StreamSpans {
 fn watch(call: &Span, request: &pb::WatchCreateRequest) -> Span {
     let mut span = call.child(SCOPE, "watch");
     // etcd shows the defaults that it has filled in.
-    span.set_text(
-        "key",
-        if request.key.is_empty() {
-            b"\0"
-        } else {
-            &request.key
-        },
-    );
-    span.set_text(
-        "range_end",
-        if request.range_end[..] == [0] {
-            b""
-        } else {
-            &request.range_end
-        },
-    );
+    let key: &[u8] = if request.key.is_empty() {
+        b"\0"
+    } else {
+        &request.key
+    };
+    let is_unbounded = request.range_end[..] == [0];
+    let range_end: &[u8] = if is_unbounded {
+        b""
+    } else {
+        &request.range_end
+    };
+    span.set_text("key", key);
+    span.set_text("range_end", range_end);
     span.set_int("start_rev", request.start_revision);
     span.set_bool("progress_notify", request.progress_notify);
     span.set_bool("prev_kv", request.prev_kv);

@@ -55,8 +55,9 @@ impl<S: Service, T> Connection<S, T> {
         let method = accepted.method;
         let thread = self.thread.clone();
         thread.metrics.started(method);
-        let kind = accepted.content_type;
-        let mut response = ResponseWriter::new(stream.clone(), kind, method, thread.clone());
+        let content_type = accepted.content_type;
+        let mut response =
+            ResponseWriter::new(stream.clone(), content_type, method, thread.clone());
         let Some(guard) = thread.begin_stream(1, self.calls.len()) else {
             return response.finish(Err(self.requests.refuse(TOO_MANY_CALLS)));
         };

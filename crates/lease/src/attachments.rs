@@ -80,8 +80,10 @@ struct List {
 impl List {
     /// Iterates over the keys, the newest first.
     fn iter(self, items: &Slab<Item>) -> impl Iterator<Item = &[u8]> {
-        let item = move |slot| (slot != NIL).then(|| items.get(slot));
-        std::iter::successors(item(self.head), move |last| item(last.next)).map(|item| &*item.key)
+        let item_at = move |slot| (slot != NIL).then(|| items.get(slot));
+        let newest_first =
+            std::iter::successors(item_at(self.head), move |item| item_at(item.next));
+        newest_first.map(|item| &*item.key)
     }
 
     /// Returns the keys in the order in which they were attached.
@@ -142,10 +144,8 @@ impl Attachments {
                     prev: NIL,
                     next: NIL,
                 });
-                let items = &self.items;
-                let hasher = &self.hasher;
-                self.by_key[table_of(hash)]
-                    .insert_unique(hash, item, |&i| hasher.hash_one(&*items.get(i).key));
+                let rehash = |&slot: &u32| self.hasher.hash_one(&*self.items.get(slot).key);
+                self.by_key[table_of(hash)].insert_unique(hash, item, rehash);
                 item
             }
         };
@@ -210,15 +210,16 @@ impl Attachments {
 
     /// Detaches all keys from a lease.
     pub(crate) fn detach_all(&mut self, lease: u32) {
-        let mut next = self.list(lease).head;
-        while next != NIL {
-            let item = self.items.remove(next);
+        let mut slot = self.list(lease).head;
+        while slot != NIL {
+            let item = self.items.remove(slot);
             let hash = self.hasher.hash_one(&*item.key);
-            let entry = self.by_key[table_of(hash)].find_entry(hash, |&found| found == next);
-            entry
-                .unwrap_or_else(|_| panic!("an attached key is not in the index"))
-                .remove();
-            next = item.next;
+            let table = &mut self.by_key[table_of(hash)];
+            let Ok(entry) = table.find_entry(hash, |&indexed| indexed == slot) else {
+                panic!("an attached key is not in the index");
+            };
+            entry.remove();
+            slot = item.next;
         }
         self.lists.reset(lease);
     }
@@ -244,10 +245,9 @@ impl Attachments {
 
     /// Takes a key's item out of its lease's list. The item itself stays stored.
     fn unlink(&mut self, item: u32) {
-        let (lease, prev, next) = {
-            let node = self.items.get(item);
-            (node.lease, node.prev, node.next)
-        };
+        let &Item {
+            lease, prev, next, ..
+        } = self.items.get(item);
         let list = self.lists.get_mut(lease);
         list.len -= 1;
         if prev == NIL {

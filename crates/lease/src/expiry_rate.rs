@@ -11,23 +11,25 @@ pub(crate) fn delays_ms(remaining_ms: &[u64], per_second: u64) -> Vec<u64> {
     assert!(per_second > 0, "leases must end at some rate");
     debug_assert!(remaining_ms.is_sorted());
     let mut delays = Vec::with_capacity(remaining_ms.len());
-    let mut base_ms = remaining_ms.first().copied().unwrap_or(0);
-    let mut window_end_ms = base_ms.saturating_add(WINDOW_MS);
-    let mut ends: u64 = 0;
+    let mut window_start_ms = remaining_ms.first().copied().unwrap_or(0);
+    let mut window_end_ms = window_start_ms.saturating_add(WINDOW_MS);
+    let mut leases_in_window: u64 = 0;
     for &remaining in remaining_ms {
         if remaining > window_end_ms {
-            base_ms = remaining;
-            window_end_ms = base_ms.saturating_add(WINDOW_MS);
-            ends = 1;
+            window_start_ms = remaining;
+            window_end_ms = window_start_ms.saturating_add(WINDOW_MS);
+            leases_in_window = 1;
             delays.push(0);
             continue;
         }
-        ends += 1;
-        if ends <= per_second {
+        leases_in_window += 1;
+        if leases_in_window <= per_second {
             delays.push(0);
             continue;
         }
-        let end_ms = base_ms.saturating_add(ends.saturating_mul(WINDOW_MS) / per_second);
+        // The lease ends when its turn comes at the allowed rate.
+        let offset_ms = leases_in_window.saturating_mul(WINDOW_MS) / per_second;
+        let end_ms = window_start_ms.saturating_add(offset_ms);
         // The new end is never earlier than the old one: the old one lies inside the window, which ends at the new end of the
         // previous lease.
         let delay = end_ms.saturating_sub(remaining);

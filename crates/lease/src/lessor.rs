@@ -164,7 +164,9 @@ impl Lessor {
     pub fn attach_restored(&mut self, keys: Vec<(Bytes, LeaseId)>) -> usize {
         let mut unknown = 0;
         for (key, id) in keys {
-            unknown += usize::from(!self.attach(key, id));
+            if !self.attach(key, id) {
+                unknown += 1;
+            }
         }
         unknown
     }
@@ -387,14 +389,13 @@ impl Lessor {
                 break;
             };
             let lease = self.leases.get(slot);
+            // A renewal does not move the timer, so it may fire early.
             if lease.end_ms > now_ms {
                 self.expiry_timers.set(slot, lease.end_ms);
                 continue;
             }
-            self.expiry_timers.set(
-                slot,
-                now_ms.saturating_add(self.options.revoke_retry_ms.max(1)),
-            );
+            let retry_at_ms = now_ms.saturating_add(self.options.revoke_retry_ms.max(1));
+            self.expiry_timers.set(slot, retry_at_ms);
             expired.push(lease.id);
         }
         expired
@@ -414,9 +415,12 @@ impl Lessor {
     pub fn checkpoints_due(&mut self, now_ms: u64, limit: usize) -> Vec<(LeaseId, i64)> {
         self.advance_clock(now_ms);
         let mut due = Vec::new();
-        let Some(interval_ms) = self.options.checkpoint_interval_ms.filter(|_| self.primary) else {
+        let Some(interval_ms) = self.options.checkpoint_interval_ms else {
             return due;
         };
+        if !self.primary {
+            return due;
+        }
         let mut steps = TIMER_STEPS_MAX;
         while due.len() < limit {
             let Some(slot) = self.checkpoint_timers.pop_due(now_ms, &mut steps) else {
@@ -504,11 +508,13 @@ impl Lessor {
         ids: impl IntoIterator<Item = LeaseId>,
     ) -> BTreeMap<LeaseId, KeySnapshot> {
         let all = LazyCell::new(|| self.attachments.snapshot_all());
-        let snapshot = |id| {
-            self.slot(id)
-                .map(|slot| (id, self.attachments.narrow(&all, slot)))
-        };
-        ids.into_iter().filter_map(snapshot).collect()
+        let mut snapshots = BTreeMap::new();
+        for id in ids {
+            if let Some(slot) = self.slot(id) {
+                snapshots.insert(id, self.attachments.narrow(&all, slot));
+            }
+        }
+        snapshots
     }
 
     /// Returns the keys of all leases as they are now, without copying them.
@@ -571,10 +577,8 @@ impl Lessor {
             .collect();
         // The rate is lower than the rate of revocations, so that other expired leases can be revoked meanwhile.
         let per_second = self.options.revokes_per_second * 3 / 4;
-        for (slot, delay_ms) in slots
-            .into_iter()
-            .zip(expiry_rate::delays_ms(&remaining_ms, per_second))
-        {
+        let delays_ms = expiry_rate::delays_ms(&remaining_ms, per_second);
+        for (slot, delay_ms) in slots.into_iter().zip(delays_ms) {
             let lease = self.leases.get_mut(slot);
             lease.end_ms = lease.end_ms.saturating_add(delay_ms);
         }

@@ -52,6 +52,7 @@ impl<T: Clone> Slab<T> {
     pub(crate) fn insert(&mut self, value: T) -> u32 {
         self.len += 1;
         if self.free == NIL {
+            // A slot that was never used is free, and has no successor in the free list.
             assert!(self.end != NIL, "slab is full");
             self.free = self.end;
             self.end += 1;

@@ -20,17 +20,24 @@ impl LeaseSnapshot {
 
     /// Returns the leases in the order of [`Lessor::leases`](crate::Lessor::leases).
     pub fn leases(&self) -> Vec<LeaseId> {
-        let rank = |lease: &Lease| {
-            let (end_ms, sequence) = if self.primary {
-                (lease.end_ms, { lease.expiry_sequence }.get())
-            } else {
-                (0, 0)
-            };
-            (end_ms, sequence, record::key(lease.id))
+        let sort_key = |lease: &Lease| {
+            let table_key = record::key(lease.id);
+            if !self.primary {
+                // Leases have no end here, so only their ids order them.
+                return (0, 0, table_key);
+            }
+            let sequence = lease.expiry_sequence;
+            (lease.end_ms, sequence.get(), table_key)
         };
-        let mut all: Vec<_> = self.leases.iter().map(|(_, lease)| rank(lease)).collect();
-        all.sort_unstable();
-        let ids = all.into_iter().map(|(_, _, key)| i64::from_be_bytes(key));
+        let mut sorted: Vec<_> = self
+            .leases
+            .iter()
+            .map(|(_, lease)| sort_key(lease))
+            .collect();
+        sorted.sort_unstable();
+        let ids = sorted
+            .into_iter()
+            .map(|(_, _, table_key)| i64::from_be_bytes(table_key));
         ids.map(LeaseId).collect()
     }
 }

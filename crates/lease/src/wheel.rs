@@ -24,6 +24,7 @@ pub(crate) struct Wheel {
 
 const SLOT_BITS: u32 = 6;
 const SLOTS: usize = 1 << SLOT_BITS;
+const SLOT_MASK: u64 = (1 << SLOT_BITS) - 1;
 /// Eleven levels of six bits cover 64 bits.
 const LEVELS: usize = 11;
 const UNLINKED: u16 = u16::MAX;
@@ -36,6 +37,15 @@ struct Node {
     next: u32,
     /// Level times 64 plus slot, or [`UNLINKED`].
     list: u16,
+}
+
+/// A slot that has timers.
+#[derive(Clone, Copy)]
+struct OccupiedSlot {
+    level: usize,
+    /// Index into `Wheel::heads`.
+    list: usize,
+    start_ms: u64,
 }
 
 impl Default for Node {
@@ -96,7 +106,12 @@ impl Wheel {
     /// continues.
     pub(crate) fn pop_due(&mut self, now_ms: u64, steps: &mut usize) -> Option<u32> {
         loop {
-            let Some((level, list, start_ms)) = self.next_slot() else {
+            let Some(OccupiedSlot {
+                level,
+                list,
+                start_ms,
+            }) = self.next_slot()
+            else {
                 self.elapsed_ms = self.elapsed_ms.max(now_ms);
                 return None;
             };
@@ -112,38 +127,49 @@ impl Wheel {
             if level == 0 {
                 return Some(timer);
             }
+            // The timer moves to a lower level, now that its slot has started.
             self.link(timer, self.nodes.value(timer).when_ms);
         }
     }
 
     /// Finds the occupied slot that starts first. If several start together, this is the one of the highest level: its timers
-    /// must move down before those of lower levels are due. Returns its level, its index in `heads` and its start time, or
-    /// `None` if no timer is set.
-    fn next_slot(&self) -> Option<(usize, usize, u64)> {
-        let mut found: Option<(usize, usize, u64)> = None;
-        let mut shift = 0;
+    /// must move down before those of lower levels are due. Returns `None` if no timer is set.
+    fn next_slot(&self) -> Option<OccupiedSlot> {
+        let mut earliest: Option<OccupiedSlot> = None;
         for (level, &occupied) in self.occupied.iter().enumerate() {
-            if occupied != 0 {
-                let slot = occupied.trailing_zeros();
-                let above = shift + SLOT_BITS;
-                let base = self.elapsed_ms.checked_shr(above).unwrap_or(0);
-                let start = base.checked_shl(above).unwrap_or(0) | (u64::from(slot) << shift);
-                if found.is_none_or(|(_, _, earliest)| start <= earliest) {
-                    found = Some((level, level * SLOTS + slot as usize, start));
-                }
+            if occupied == 0 {
+                continue;
             }
-            shift += SLOT_BITS;
+            let slot = occupied.trailing_zeros();
+            let start_ms = self.slot_start_ms(level, slot);
+            if earliest.is_none_or(|earliest| start_ms <= earliest.start_ms) {
+                earliest = Some(OccupiedSlot {
+                    level,
+                    list: level * SLOTS + slot as usize,
+                    start_ms,
+                });
+            }
         }
-        found
+        earliest
+    }
+
+    /// Returns the time at which a slot starts. It has the bits of `elapsed_ms` above the slot's level, followed by the slot's
+    /// number and zeros.
+    fn slot_start_ms(&self, level: usize, slot: u32) -> u64 {
+        let lower_bits = u32::try_from(level).expect("there are few levels") * SLOT_BITS;
+        // The top level has no bits above it.
+        let upper_mask = u64::MAX.checked_shl(lower_bits + SLOT_BITS).unwrap_or(0);
+        (self.elapsed_ms & upper_mask) | (u64::from(slot) << lower_bits)
     }
 
     /// Adds a timer that is not set to the list of the level and slot for `when_ms`.
     fn link(&mut self, timer: u32, when_ms: u64) {
-        let differs = (when_ms ^ self.elapsed_ms) | 0x3f;
-        let level = (63 - differs.leading_zeros()) / SLOT_BITS;
-        let slot = ((when_ms >> (level * SLOT_BITS)) & 0x3f) as u16;
-        let list = (((level & 0xf) as u16) << SLOT_BITS) | slot;
-        let head = std::mem::replace(&mut self.heads[usize::from(list)], timer);
+        // The highest bit in which the two times differ selects the level. Equal times belong to level 0.
+        let differing_bits = (when_ms ^ self.elapsed_ms) | SLOT_MASK;
+        let level = differing_bits.ilog2() / SLOT_BITS;
+        let slot = ((when_ms >> (level * SLOT_BITS)) & SLOT_MASK) as usize;
+        let list = level as usize * SLOTS + slot;
+        let head = std::mem::replace(&mut self.heads[list], timer);
         if head != NIL {
             self.nodes.get_mut(head).prev = timer;
         }
@@ -151,7 +177,7 @@ impl Wheel {
             when_ms,
             prev: NIL,
             next: head,
-            list,
+            list: u16::try_from(list).expect("there are few lists"),
         };
         self.occupied[level as usize] |= 1 << slot;
     }
@@ -168,10 +194,13 @@ impl Wheel {
             self.nodes.get_mut(node.prev).next = node.next;
             return;
         }
+        // The timer was the head of its list.
         let list = usize::from(node.list);
         self.heads[list] = node.next;
         if node.next == NIL {
-            self.occupied[list / SLOTS] &= !(1 << (list % SLOTS));
+            let level = list / SLOTS;
+            let slot = list % SLOTS;
+            self.occupied[level] &= !(1 << slot);
         }
     }
 }

@@ -4,7 +4,7 @@
 //! clients would gain nothing.
 use std::collections::VecDeque;
 
-use self::backlog::{Backlog, Waiting};
+use self::backlog::{Backlog, CURRENT_PERIOD, Waiting};
 use self::error::has_passed_log;
 use self::window::Window;
 use crate::SubmitResult;
@@ -231,18 +231,25 @@ impl<T> Admission<T> {
     /// Returns the reason if the call is refused.
     pub fn check_behind(&mut self, flow: Flow, ahead_cost: u64) -> Result<(), AdmissionError> {
         let refusal = self.refusal_on_arrival(flow, ahead_cost);
+        // Both are signs of high load, which suspends the allowance for bursts.
         if refusal.is_some() || self.in_progress() + self.waiting_cost >= self.limits.burst {
             self.contended_until_us = self.now_us + CONTENTION_US;
         }
-        refusal.map_or(Ok(()), Err)
+        match refusal {
+            Some(error) => Err(error),
+            None => Ok(()),
+        }
     }
 
     /// Queues a call that [`Admission::check`] has accepted, and returns the ticket that cancels it. `timeout_us` is
     /// the time that its caller allows for it.
     pub fn push(&mut self, flow: Flow, cost: u64, timeout_us: Option<u64>, item: T) -> Ticket {
         let timeout_us = timeout_us.unwrap_or(u64::MAX);
-        let limit_us = self.limits.timeout_us;
-        let needed_us = (2 * self.window.usual_latency_us).clamp(timeout_us / 5, timeout_us / 2);
+        let server_timeout_us = self.limits.timeout_us;
+        // A call may wait for half of its caller's timeout, and for three quarters of the server's.
+        let wait_max_us = (timeout_us / 2).min(server_timeout_us / 4 * 3);
+        // Twice the usual latency is reserved for executing the call, within a fifth and a half of its timeout.
+        let execution_us = (2 * self.window.usual_latency_us).clamp(timeout_us / 5, timeout_us / 2);
         if self.waiting_calls == 0 || self.is_overloaded() {
             self.arrivals.clear();
         }
@@ -257,9 +264,11 @@ impl<T> Admission<T> {
             sequence: self.sequence,
             cost,
             since_us: self.service_us,
-            wait_max_us: (timeout_us / 2).min(limit_us / 4 * 3),
-            start_by_us: self.now_us.saturating_add(timeout_us - needed_us),
-            expires_us: self.now_us.saturating_add(timeout_us.min(limit_us)),
+            wait_max_us,
+            start_by_us: self.now_us.saturating_add(timeout_us - execution_us),
+            expires_us: self
+                .now_us
+                .saturating_add(timeout_us.min(server_timeout_us)),
         });
         let sequence = self.sequence;
         let ticket = Ticket { flow, sequence };
@@ -272,13 +281,16 @@ impl<T> Admission<T> {
     /// Removes the next waiting call, and returns its item with the decision: admitted, or refused because it has
     /// waited too long. Returns `None` if no call waits or there is no room.
     pub fn pop(&mut self) -> Option<(T, Result<Admitted, AdmissionError>)> {
-        // A light connection does not wait for the next batch of results.
         let room = self.room();
+        // A light connection may exceed the limit by a quarter, so that it does not wait for the next batch of results.
         let is_light = self.connections.is_first_light();
-        let is_full = self.in_progress() >= room + if is_light { room / 4 } else { 0 };
+        let extra_room = if is_light { room / 4 } else { 0 };
+        let is_full = self.in_progress() >= room + extra_room;
         let (connection, groups) = self.connections.first()?;
+        // Waiting helps only if a result is expected, which will make room.
         if is_full && self.expected > 0 && !self.may_probe {
-            if room >= self.window.cost {
+            let is_limited_by_window = room >= self.window.cost;
+            if is_limited_by_window {
                 self.window.mark_full();
             }
             return None;
@@ -289,7 +301,8 @@ impl<T> Admission<T> {
         let call = self.backlog(flow)?.calls.pop_front()?;
         let verdict = self.judge(&call);
         self.settle(flow, call.cost, Some(verdict));
-        Some((call.item, verdict.map(|()| self.admit(call.cost))))
+        let decision = verdict.map(|()| self.admit(call.cost));
+        Some((call.item, decision))
     }
 
     /// Removes a waiting call whose caller is gone. Returns its item, or `None` if it no longer waits.
@@ -316,6 +329,7 @@ impl<T> Admission<T> {
     fn finish(&mut self, call: Admitted) {
         self.expected -= 1;
         self.finished = self.finished.max(call.end);
+        // The clock for waits advances by a limited step, which leaves out stalls.
         let step_max_us = (self.limits.wait_us / 4).max(self.window.usual_latency_us);
         self.service_us += (self.now_us - self.last_result_us).min(step_max_us);
         self.last_result_us = self.now_us;
@@ -339,9 +353,11 @@ impl<T> Admission<T> {
             return expired;
         }
         self.swept_us = now_us;
-        self.may_probe =
-            now_us >= (self.last_result_us + self.limits.wait_us).max(self.next_probe_us);
-        if self.waiting_calls == 0 && now_us >= self.last_waiting_us + self.limits.wait_us {
+        let results_overdue_us = self.last_result_us + self.limits.wait_us;
+        self.may_probe = now_us >= results_overdue_us.max(self.next_probe_us);
+        let is_idle =
+            self.waiting_calls == 0 && now_us >= self.last_waiting_us + self.limits.wait_us;
+        if is_idle {
             self.overloaded_until_us = 0;
             self.connections = FairQueue::new(TURN_COST);
         }
@@ -350,9 +366,9 @@ impl<T> Admission<T> {
             let mut served = 0;
             groups.sweep(|backlog| {
                 served += backlog.served();
-                backlog.served = [backlog.served[1], 0];
-                backlog.was_refused = [backlog.was_refused[1], false];
-                while let Some(call) = backlog.calls.pop_front_if(|c| c.expires_us <= now_us) {
+                backlog.start_period();
+                while let Some(call) = backlog.calls.pop_front_if(|call| call.expires_us <= now_us)
+                {
                     backlog.cost -= call.cost;
                     self.waiting_cost -= call.cost;
                     expired.push(call.item);
@@ -374,14 +390,16 @@ impl<T> Admission<T> {
     fn overdue_flow(&mut self) -> Option<Flow> {
         let overdue_us = OVERDUE_WAITS * self.limits.wait_us;
         let since_max_us = self.service_us.checked_sub(overdue_us)?;
-        while let Some((_, ticket)) = self.arrivals.pop_front_if(|(us, _)| *us <= since_max_us) {
+        let is_overdue = |(since_us, _): &mut (u64, Ticket)| *since_us <= since_max_us;
+        while let Some((_, ticket)) = self.arrivals.pop_front_if(is_overdue) {
             let burst = self.limits.burst;
             let is_crowded = self.connections.is_crowded();
-            let backlog = self
-                .backlog(ticket.flow)
-                .filter(|b| is_crowded && b.cost <= burst);
-            let first = backlog.and_then(|b| b.calls.front());
-            if first.is_some_and(|call| call.sequence <= ticket.sequence) {
+            let Some(backlog) = self.backlog(ticket.flow) else {
+                continue;
+            };
+            let oldest = backlog.calls.front();
+            let still_waits = oldest.is_some_and(|call| call.sequence <= ticket.sequence);
+            if still_waits && is_crowded && backlog.cost <= burst {
                 return Some(ticket.flow);
             }
         }
@@ -437,9 +455,14 @@ impl<T> Admission<T> {
         }
         let is_overloaded = self.is_overloaded();
         let served_max = self.served_max;
-        let backlog = self.backlog(flow).filter(|b| b.cost + ahead_cost > 0)?;
-        if is_overloaded && backlog.cost + ahead_cost >= backlog.cost_max(served_max) {
-            backlog.was_refused[1] = true;
+        // Below twice the limit, a flow that has nothing waiting may always add a call.
+        let backlog = self.backlog(flow)?;
+        let flow_cost = backlog.cost + ahead_cost;
+        if flow_cost == 0 {
+            return None;
+        }
+        if is_overloaded && flow_cost >= backlog.cost_max(served_max) {
+            backlog.was_refused[CURRENT_PERIOD] = true;
             return Some(AdmissionError::OverShare);
         }
         (waiting_cost >= backlog_max).then_some(AdmissionError::Full)
@@ -487,11 +510,11 @@ impl<T> Admission<T> {
         let backlog = groups.value_mut(flow.group);
         let backlog = backlog.expect("the call has waited in this group");
         backlog.cost -= cost;
-        backlog.was_refused[1] |= verdict == Some(Err(AdmissionError::Late));
+        backlog.was_refused[CURRENT_PERIOD] |= verdict == Some(Err(AdmissionError::Late));
         let is_admitted = verdict == Some(Ok(()));
         let is_empty = backlog.calls.is_empty();
         if is_admitted {
-            backlog.served[1] += cost;
+            backlog.served[CURRENT_PERIOD] += cost;
             groups.charge(flow.group, cost);
         }
         if is_empty {

@@ -51,7 +51,7 @@ impl DatedMark {
         self.late_since_ms.is_some_and(|since| since < time_ms)
     }
 
-    /// Makes it stand for the entries of the mark before it too.
+    /// Extends this mark to cover the entries of the `earlier` mark, which is dropped.
     fn absorb(&mut self, earlier: &Self) {
         self.late_since_ms = earlier.late_since_ms.or(self.late_since_ms);
     }
@@ -63,15 +63,20 @@ impl AppliedTimes {
         self.push(mark, None);
     }
 
+    /// Adds a mark, unless its index is not new. It replaces the newest mark if both fall into the same time window.
     fn push(&mut self, mut mark: TimeMark, late_since_ms: Option<u64>) {
-        let newest = self.newest();
-        if newest.is_some_and(|last| last.index >= mark.index) {
-            return;
-        }
-        mark.time_ms = mark.time_ms.max(newest.unwrap_or_default().time_ms);
+        let late_since_ms = match self.newest() {
+            Some(newest) if newest.index >= mark.index => return,
+            Some(newest) => {
+                mark.time_ms = mark.time_ms.max(newest.time_ms);
+                late_since_ms
+            }
+            // The entries up to the first mark may have been committed at any earlier time.
+            None => Some(0),
+        };
         let mut dated = DatedMark {
             mark,
-            late_since_ms: newest.map_or(Some(0), |_| late_since_ms),
+            late_since_ms,
         };
         let is_in_window = |last: &mut DatedMark| {
             last.mark.time_ms / WINDOW_MS_MIN == mark.time_ms / WINDOW_MS_MIN
@@ -101,14 +106,15 @@ impl AppliedTimes {
         Some(self.marks.get(after.checked_sub(1)?)?.mark)
     }
 
-    /// Does the same, unless the cluster may have had a higher revision at that time.
+    /// Returns the same mark as [`Self::at`], or `None` if the cluster may have had a higher revision at that time.
     pub fn revision_at(&self, time_ms: u64) -> Option<TimeMark> {
-        let found = self.at(time_ms)?;
-        let mut doubtful = self
-            .dated_after(found.index)
-            .take_while(|d| d.may_precede(time_ms));
-        let is_sure = doubtful.all(|d| d.mark.revision == found.revision);
-        (is_sure && time_ms <= self.complete_until_ms).then_some(found)
+        let mark = self.at(time_ms)?;
+        // The entries of a later mark that is late may have been committed before `time_ms`.
+        let mut late_marks = self
+            .dated_after(mark.index)
+            .take_while(|later| later.may_precede(time_ms));
+        let is_certain = late_marks.all(|later| later.mark.revision == mark.revision);
+        (is_certain && time_ms <= self.complete_until_ms).then_some(mark)
     }
 
     /// Returns the marks after an index, the oldest first.
@@ -122,11 +128,13 @@ impl AppliedTimes {
         self.marks.range(first..).copied()
     }
 
-    /// Keeps the last mark of each window, and at most three quarters of the limit.
+    /// Merges the marks of each time window into the last one; windows grow with age. Then drops the oldest marks until at
+    /// most three quarters of [`MARKS_MAX`] remain.
     fn thin(&mut self, now_ms: u64) {
         for mut dated in std::mem::take(&mut self.marks) {
             let is_in_window = |last: &mut DatedMark| {
-                let window_ms = ((now_ms - last.mark.time_ms) / AGE_PER_WINDOW).next_power_of_two();
+                let age_ms = now_ms - last.mark.time_ms;
+                let window_ms = (age_ms / AGE_PER_WINDOW).next_power_of_two();
                 last.mark.time_ms / window_ms == dated.mark.time_ms / window_ms
             };
             if let Some(last) = self.marks.pop_back_if(is_in_window) {

@@ -155,6 +155,7 @@ impl Applier {
         )
     }
 
+    /// Applies entries as [`Self::apply`] does, and returns the result of the last one if it is a request.
     fn apply_with_result(
         &mut self,
         now_ms: u64,

@@ -100,10 +100,10 @@ impl AutoCompactor {
         let step_ms = self.retry_ms();
         let oldest = self.samples.front().copied();
         self.samples.push_back(current);
-        let kept = usize::try_from(period_ms / step_ms)
-            .unwrap_or(usize::MAX)
-            .saturating_add(1);
-        while self.samples.len() > kept {
+        // The samples span one period, including both of its ends.
+        let steps_per_period = usize::try_from(period_ms / step_ms).unwrap_or(usize::MAX);
+        let samples_max = steps_per_period.saturating_add(1);
+        while self.samples.len() > samples_max {
             self.samples.pop_front();
         }
         self.next_ms = now_ms + step_ms;

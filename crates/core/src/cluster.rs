@@ -276,11 +276,13 @@ impl Cluster {
 
     /// Checks that no member other than `id` uses one of these peer URLs.
     fn check_urls(&self, id: u64, urls: &[String]) -> Result<(), ChangeError> {
-        let used = |url: &String| {
-            let users = (url.clone(), 0)..=(url.clone(), u64::MAX);
-            self.peer_urls.range(users).any(|(_, user)| *user != id)
+        let is_used_by_another = |url: &String| {
+            let entries_of_url = (url.clone(), 0)..=(url.clone(), u64::MAX);
+            self.peer_urls
+                .range(entries_of_url)
+                .any(|(_, owner)| *owner != id)
         };
-        if urls.iter().any(used) {
+        if urls.iter().any(is_used_by_another) {
             Err(ChangeError::PeerUrlExists)
         } else {
             Ok(())
@@ -391,12 +393,12 @@ impl Cluster {
         if version == MIN_CLUSTER_VERSION {
             return None;
         }
-        let due = if version < FIRST_STORAGE_VERSION {
+        let wanted = if version < FIRST_STORAGE_VERSION {
             ""
         } else {
             &self.version
         };
-        (due != self.storage_version).then_some(due)
+        (wanted != self.storage_version).then_some(wanted)
     }
 
     /// Stores the storage version, or deletes it if `version` is empty. Returns the previous one.

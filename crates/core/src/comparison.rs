@@ -113,23 +113,33 @@ struct Collection {
 }
 
 impl Collection {
+    /// Records the summaries that have arrived. Only the members that are still reading their keys remain pending.
     fn add(&mut self, responses: Vec<(MemberId, SummaryProgress)>) {
         self.pending.clear();
         for (id, progress) in responses {
             match progress {
                 SummaryProgress::Pending => self.pending.push(id),
-                SummaryProgress::Done(summary) => self.summaries.extend(summary.map(|s| (id, s))),
+                SummaryProgress::Done(Some(summary)) => {
+                    self.summaries.insert(id, summary);
+                }
+                SummaryProgress::Done(None) => {}
             }
         }
     }
 
-    fn report(&self, own: MemberId, verdict: Verdict, ends_alarm: bool) -> ComparisonReport {
-        let others = self.summaries.iter().filter(|(id, _)| **id != own);
-        let difference =
-            |(id, other): (&MemberId, _)| Some((*id, self.summaries.get(&own)?.differences(other)));
+    /// Builds the report of the member `own_id`. It lists no differences if that member's own summary is missing.
+    fn report(&self, own_id: MemberId, verdict: Verdict, ends_alarm: bool) -> ComparisonReport {
+        let mut differences = Vec::new();
+        if let Some(own_summary) = self.summaries.get(&own_id) {
+            for (&id, summary) in &self.summaries {
+                if id != own_id {
+                    differences.push((id, own_summary.differences(summary)));
+                }
+            }
+        }
         ComparisonReport {
             index: self.index,
-            differences: others.filter_map(difference).collect(),
+            differences,
             verdict,
             ends_alarm,
         }
@@ -169,6 +179,7 @@ impl MemberComparison {
         is_connected: impl Fn(MemberId) -> bool,
     ) -> Option<ComparisonTask> {
         self.handle_result(now_ms, result, status);
+        // The states are captured, so the collection of their summaries begins.
         if let Phase::Captured(index) = self.phase {
             let mut pending = comparable_members(status, &is_connected);
             pending.push(status.member_id());
@@ -185,6 +196,7 @@ impl MemberComparison {
         if let Phase::Collecting(Collection { index, pending, .. }) = &self.phase {
             return Some(ComparisonTask::AskSummaries(*index, pending.clone()));
         }
+        // No comparison of states is under way. A self-check ends here; otherwise digests are compared periodically.
         let check = self.check.as_mut()?;
         if now_ms >= self.next_digests_ms {
             self.next_digests_ms = now_ms + DIGESTS_INTERVAL_MS;
@@ -197,15 +209,18 @@ impl MemberComparison {
         Some(ComparisonTask::Wait(self.next_digests_ms - now_ms))
     }
 
+    /// Advances the phase with the result of the last task, and queues the tasks that follow from it.
     fn handle_result(&mut self, now_ms: u64, result: TaskResult, status: &MemberStatus) {
+        // The phase is `Idle` from here on, unless an arm sets another one.
         match (std::mem::take(&mut self.phase), result) {
             (_, TaskResult::Digests(responses)) => {
                 let alarms = status.alarms();
-                let is_due = |check: &mut StateCheck| {
-                    check.is_requested |= status.take_comparison_request();
-                    check.handle_digests(now_ms, &responses, &alarms)
+                let Some(check) = &mut self.check else {
+                    return;
                 };
-                if self.check.as_mut().is_some_and(is_due) {
+                check.is_requested |= status.take_comparison_request();
+                let needs_states = check.handle_digests(now_ms, &responses, &alarms);
+                if needs_states {
                     self.phase = Phase::Capturing;
                     self.propose(StateCapture::request());
                 }
@@ -229,9 +244,9 @@ impl MemberComparison {
         }
     }
 
-    /// Queues the tasks that follow from the summaries.
+    /// Evaluates the collected summaries, and queues the report and the tasks that follow from its verdict.
     fn conclude(&mut self, now_ms: u64, collection: &Collection, status: &MemberStatus) {
-        let own = status.member_id();
+        let own_id = status.member_id();
         let states = CapturedStates {
             index: collection.index,
             leader: status.leader(),
@@ -239,12 +254,14 @@ impl MemberComparison {
             summaries: &collection.summaries,
         };
         let report = match &mut self.check {
-            None if states.has_diverged(own) => collection.report(own, Verdict::Own, false),
-            Some(check) if states.leader == own => {
+            // A self-check has confirmed that this member differs.
+            None if states.has_diverged(own_id) => collection.report(own_id, Verdict::Own, false),
+            Some(check) if states.leader == own_id => {
                 let conclusion = check.handle_states(now_ms, states);
                 let ends_alarm = conclusion.ends_alarm && has_unattributed_alarm(&status.alarms());
-                collection.report(own, conclusion.verdict, ends_alarm)
+                collection.report(own_id, conclusion.verdict, ends_alarm)
             }
+            // A self-check has found no divergence, or this member no longer leads.
             _ => return,
         };
         match &report.verdict {

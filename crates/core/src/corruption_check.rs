@@ -53,7 +53,8 @@ impl DigestComparison {
     pub fn add_digest(&mut self, index: u64, own: u64, theirs: u64) {
         self.compared += 1;
         if own != theirs {
-            self.first_mismatch = Some(self.first_mismatch.map_or(index, |place| place.min(index)));
+            let lowest = self.first_mismatch.unwrap_or(index);
+            self.first_mismatch = Some(lowest.min(index));
         }
     }
 

@@ -18,16 +18,16 @@ pub fn digest_row(index: u64, digest: u64) -> Bytes {
 
 /// Returns the digest from the row of an image at an index. Returns 0, unknown, if there is no row or it is for another index.
 pub fn digest_of_row(row: Option<&[u8]>, index: u64) -> u64 {
-    match row {
-        Some(mut row) if matches!(row.len(), 16 | 17) => {
-            if row.get_u64() == index {
-                row.get_u64()
-            } else {
-                UNKNOWN
-            }
-        }
-        _ => UNKNOWN,
+    let Some(mut row) = row else {
+        return UNKNOWN;
+    };
+    // The index and the digest take 16 bytes. The last byte is optional.
+    if !matches!(row.len(), 16 | 17) {
+        return UNKNOWN;
     }
+    let row_index = row.get_u64();
+    let digest = row.get_u64();
+    if row_index == index { digest } else { UNKNOWN }
 }
 
 /// Number of entries after which the digest starts again from a fixed value. A member that installed an image without a
@@ -67,19 +67,25 @@ pub fn unknown_digest_until(applied_index: u64, last_index: u64) -> u64 {
 /// # Panics
 /// Panics if the index of the entry is 0.
 pub fn fold_digest(digest: u64, entry: &Entry, effect: u64) -> u64 {
-    let starts_epoch = entry
+    let previous_index = entry
         .index
         .checked_sub(1)
-        .expect("entries are counted from 1")
-        .is_multiple_of(EPOCH_ENTRIES);
+        .expect("entries are counted from 1");
+    let starts_epoch = previous_index.is_multiple_of(EPOCH_ENTRIES);
     if digest == UNKNOWN && !starts_epoch {
         return UNKNOWN;
     }
+    // A value above `KNOWN_MAX` counts down the further epochs for which the digest stays unknown.
     if digest > KNOWN_MAX {
-        let next = digest - u64::from(starts_epoch);
-        return if next == KNOWN_MAX { UNKNOWN } else { next };
+        let countdown = if starts_epoch { digest - 1 } else { digest };
+        return if countdown == KNOWN_MAX {
+            UNKNOWN
+        } else {
+            countdown
+        };
     }
     let before = if starts_epoch { SEED } else { digest };
+    // The result must not be one of the values that mean "unknown".
     mix(before, entry, effect).clamp(1, KNOWN_MAX)
 }
 
@@ -110,7 +116,8 @@ pub(crate) fn known(digest: u64) -> Option<u64> {
     (1..=KNOWN_MAX).contains(&digest).then_some(digest)
 }
 
-/// Mixes the entry's index, term, data and effect into the digest.
+/// Mixes the entry's index, term, data checksum and effect into the digest. Each value is mixed in with one round of a
+/// multiplicative hash (by the 64-bit golden ratio constant) and a xorshift.
 fn mix(digest: u64, entry: &Entry, effect: u64) -> u64 {
     // Each initial member writes the first entries itself, with its own names for the others.
     let is_initial =
@@ -156,9 +163,8 @@ impl RecentDigests {
     pub(crate) fn push(&mut self, index: u64, digest: u64) {
         self.by_index[self.slot(index)] = digest;
         self.next = index + 1;
-        self.first = self
-            .first
-            .max(self.next.saturating_sub(self.by_index.len() as u64));
+        let oldest_kept = self.next.saturating_sub(self.by_index.len() as u64);
+        self.first = self.first.max(oldest_kept);
     }
 
     /// Returns the digest after an entry. Returns `None` if the entry is too old or not applied yet, or if its digest is unknown.

@@ -76,14 +76,15 @@ impl StoreHandles {
     pub fn damaged_keys(&self) -> Vec<DamagedValue> {
         let mut values = self.backend.damaged_values();
         values.retain(|value| {
+            // The key is found only if it still exists and was not modified after the damaged revision.
             let request = RangeRequest {
                 key: value.key.clone(),
                 keys_only: true,
                 max_mod_revision: value.revision.main,
                 ..RangeRequest::default()
             };
-            let found = self.reader.range(&request);
-            found.is_ok_and(|found| !found.kvs.is_empty())
+            let response = self.reader.range(&request);
+            response.is_ok_and(|response| !response.kvs.is_empty())
         });
         values
     }

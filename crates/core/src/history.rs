@@ -27,6 +27,7 @@ use sha1::{Digest as _, Sha1};
 
 use crate::Request;
 use crate::digest::INITIAL_TERM;
+use crate::ids::first_u64;
 use crate::internal_raft_request::{self, Content};
 
 mod origin;
@@ -139,24 +140,32 @@ impl<'a> From<&'a raft::eraftpb::Entry> for Step<'a> {
 }
 
 impl Step<'_> {
+    /// Returns the id of a branch that begins with this entry: a hash of its index, term and data.
     fn id(&self) -> u64 {
         let position = [self.index.to_be_bytes(), self.term.to_be_bytes()].concat();
         let hash = Sha1::new().chain_update(position).chain_update(self.data);
-        let bytes = hash.finalize().into_iter().take(8);
-        bytes.fold(0, |id, byte| id << 8 | u64::from(byte))
+        first_u64(&hash.finalize())
     }
 
-    /// Returns the change of members if no leader has written it: an initial member has, or a forced one.
+    /// Returns the type of a configuration change that has no request id, so that no leader has proposed it. It was written
+    /// at bootstrap or by `--force-new-cluster`. Returns `None` for any other entry.
     fn unrequested_change(&self) -> Option<ConfChangeType> {
-        let change = self
-            .is_change
-            .then(|| ConfChange::decode(self.data.clone()).ok())??;
+        if !self.is_change {
+            return None;
+        }
+        let change = ConfChange::decode(self.data.clone()).ok()?;
         (change.id() == 0).then(|| change.r#type())
     }
 
-    /// Returns true if the entry has nothing that a client would miss. A compaction adds no data, and members propose it on their own.
+    /// Returns true if the entry has no client data. A compaction adds none, and members propose it on their own.
     pub(crate) fn is_blank(&self) -> bool {
-        let is_internal = |content| match content {
+        if self.is_change || self.data.is_empty() {
+            return true;
+        }
+        let Ok(envelope) = internal_raft_request::decode(self.data) else {
+            return false;
+        };
+        match envelope.content {
             Content::Request(request) => matches!(
                 *request,
                 Request::ClusterMemberAttrSet(_)
@@ -167,18 +176,15 @@ impl Step<'_> {
             ),
             Content::NoOp => true,
             Content::Unknown => false,
-        };
-        self.is_change
-            || self.data.is_empty()
-            || internal_raft_request::decode(self.data).is_ok_and(|e| is_internal(e.content))
+        }
     }
 }
 
 impl Lineage {
-    /// Returns the history of a stopped member up to the entry `committed`, or further if `stored` knows of later ones.
+    /// Returns the lineage of a stopped member up to the entry `committed`, or further if `stored` knows of later ones.
     ///
-    /// `stored` is the history that it has noted earlier, which counts only if it fits the log. `origin` is the state of its
-    /// database, if that has applied no entry of a leader. The log has the `entries` after `mark`.
+    /// `stored` is the lineage that the member saved earlier, which is used only if it matches the log. `origin` is the state
+    /// of its database, if that has applied no entry of a leader. The log has the `entries` after `mark`.
     #[must_use]
     pub fn recover(
         stored: Option<Self>,
@@ -187,19 +193,23 @@ impl Lineage {
         entries: &[quorate_wal::Entry],
         committed: u64,
     ) -> Self {
+        // A WAL snapshot from a later term shows that a leader's entries were applied.
         let origin = origin.filter(|_| mark.term <= INITIAL_TERM);
-        let is_usable = |stored: &Self| {
-            stored.fits(mark, entries) && (stored.origin.is_some() || origin.is_none())
-        };
-        let mut history = stored.filter(is_usable).unwrap_or_else(|| match origin {
-            Some(origin) => Self::at_origin(origin, mark.index, mark.term),
-            None => Self::default(),
+        let stored = stored.filter(|stored| {
+            let lacks_origin = stored.origin.is_none() && origin.is_some();
+            stored.fits(mark, entries) && !lacks_origin
         });
-        history.skip_to(mark.index, mark.term);
-        history.extend(entries, committed);
-        history
+        let mut lineage = match (stored, origin) {
+            (Some(stored), _) => stored,
+            (None, Some(origin)) => Self::at_origin(origin, mark.index, mark.term),
+            (None, None) => Self::default(),
+        };
+        lineage.skip_to(mark.index, mark.term);
+        lineage.extend(entries, committed);
+        lineage
     }
 
+    /// Creates a complete lineage without branches that starts from `origin` at this log position.
     fn at_origin(origin: Origin, index: u64, term: u64) -> Self {
         Self {
             origin: Some(origin),
@@ -211,34 +221,37 @@ impl Lineage {
         }
     }
 
-    /// Returns true if the log has the entries that this history names, as far as it reaches back.
+    /// Returns true if the log, which has the `entries` after `mark`, contains the last entry of this lineage and the first
+    /// entry of each branch. Branches that begin before the log cannot be checked, and are accepted.
     fn fits(&self, mark: quorate_wal::SnapshotMark, entries: &[quorate_wal::Entry]) -> bool {
-        let entry = |index: u64| {
-            let at = index.checked_sub(mark.index + 1)?;
-            entries.get(usize::try_from(at).ok()?)
+        let entry_at = |index: u64| {
+            let offset = index.checked_sub(mark.index + 1)?;
+            entries.get(usize::try_from(offset).ok()?)
         };
         let has_branch = |branch: &Branch| {
             branch.first <= mark.index
-                || entry(branch.first).is_some_and(|first| Step::from(first).id() == branch.id)
+                || entry_at(branch.first).is_some_and(|first| Step::from(first).id() == branch.id)
         };
-        let has_end = match self.index.cmp(&mark.index) {
+        let has_last_entry = match self.index.cmp(&mark.index) {
             std::cmp::Ordering::Less => self.term <= mark.term,
             std::cmp::Ordering::Equal => self.term == mark.term,
-            std::cmp::Ordering::Greater => entry(self.index).is_some_and(|e| e.term == self.term),
+            std::cmp::Ordering::Greater => {
+                entry_at(self.index).is_some_and(|last| last.term == self.term)
+            }
         };
-        has_end && self.branches.iter().all(has_branch)
+        has_last_entry && self.branches.iter().all(has_branch)
     }
 
-    /// Returns true if one of the `committed` entries of a log is another one than this history has in its place.
+    /// Returns true if the `committed` entries of a log differ from this lineage at the first or last entry of a branch.
     #[must_use]
     pub fn is_contradicted_by(&self, committed: &[quorate_wal::Entry]) -> bool {
-        let entry = |index: u64| {
-            let at = index.checked_sub(committed.first()?.index)?;
-            committed.get(usize::try_from(at).ok()?)
+        let entry_at = |index: u64| {
+            let offset = index.checked_sub(committed.first()?.index)?;
+            committed.get(usize::try_from(offset).ok()?)
         };
         self.branches.iter().any(|branch| {
-            entry(branch.first).is_some_and(|first| Step::from(first).id() != branch.id)
-                || entry(branch.last).is_some_and(|last| last.term != branch.term)
+            entry_at(branch.first).is_some_and(|first| Step::from(first).id() != branch.id)
+                || entry_at(branch.last).is_some_and(|last| last.term != branch.term)
         })
     }
 
@@ -249,7 +262,8 @@ impl Lineage {
         }
     }
 
-    /// Adds the next entry, unless it has that already. Returns true if the entry begins a branch.
+    /// Adds the next entry, unless the lineage already covers it. Returns true if the entry begins a branch, which is then
+    /// dated with `now`.
     pub(crate) fn record(&mut self, step: Step<'_>, now: impl FnOnce() -> Moment) -> bool {
         if step.index <= self.index {
             return false;
@@ -257,14 +271,23 @@ impl Lineage {
         self.index = step.index;
         self.term = step.term;
         self.is_blank = self.is_blank && step.is_blank();
-        let newest = self.branches.last_mut().filter(|b| b.term == step.term);
-        let begins = match step.unrequested_change() {
+        let branch_of_term = self
+            .branches
+            .last_mut()
+            .filter(|newest| newest.term == step.term);
+        let begins_branch = match step.unrequested_change() {
             // Each initial member writes these itself, with its own names for the others.
             Some(ConfChangeType::ConfChangeAddNode) if step.term <= INITIAL_TERM => false,
+            // Each change by `--force-new-cluster` gets its own branch.
             Some(_) => true,
-            None => newest.is_none() && !step.data.is_empty() && step.term != self.untracked_term,
+            // Otherwise a branch begins with the first request of a term, unless the start of that term was skipped.
+            None => {
+                branch_of_term.is_none()
+                    && !step.data.is_empty()
+                    && step.term != self.untracked_term
+            }
         };
-        if begins {
+        if begins_branch {
             self.branches.push(Branch {
                 id: step.id(),
                 term: step.term,
@@ -273,12 +296,13 @@ impl Lineage {
                 begun: now(),
             });
             self.trim();
-        } else if let Some(newest) = newest {
-            newest.last = step.index;
+        } else if let Some(branch) = branch_of_term {
+            branch.last = step.index;
         }
-        begins
+        begins_branch
     }
 
+    /// Drops the oldest branches beyond [`BRANCHES_MAX`]. The witnesses go too, because they may have had only those.
     fn trim(&mut self) {
         let excess = self.branches.len().saturating_sub(BRANCHES_MAX);
         self.branches.drain(..excess);
@@ -288,7 +312,8 @@ impl Lineage {
         }
     }
 
-    /// Moves on to an entry without seeing those before it. Forgets all unless they belong to the newest branch.
+    /// Advances to an entry without seeing those before it, as after a snapshot. If the entry has the term of the newest
+    /// branch, that branch is extended. Otherwise branches may have been missed, so the lineage starts over without any.
     pub fn skip_to(&mut self, index: u64, term: u64) {
         if index <= self.index {
             return;
@@ -319,28 +344,41 @@ impl Lineage {
         self.term > 0 && self.term == self.untracked_term && self.branches.is_empty()
     }
 
-    /// Completes the beginning of this history from another one that has its first branch. Returns true if that adds something.
+    /// Prepends the missing earlier branches from another lineage that contains the first branch of this one. Returns true
+    /// if this lineage has changed.
     pub(crate) fn complete_from(&mut self, other: &Self) -> bool {
-        let first = self.branches.first().filter(|_| !self.is_whole);
-        let shared = first.and_then(|first| other.branches.iter().position(|b| b.id == first.id));
-        let Some(shared) = shared else {
+        if self.is_whole {
+            return false;
+        }
+        let Some(first) = self.branches.first() else {
+            return false;
+        };
+        let Some(position) = other
+            .branches
+            .iter()
+            .position(|branch| branch.id == first.id)
+        else {
             return false;
         };
         let before = self.clone();
-        self.branches
-            .splice(..0, other.branches[..shared].iter().copied());
+        let earlier_branches = &other.branches[..position];
+        self.branches.splice(..0, earlier_branches.iter().copied());
         self.origin = self.origin.or(other.origin);
         self.is_whole = other.is_whole;
         self.trim();
         *self != before
     }
 
-    /// Notes the owner of a history that has a branch of this one. Returns true if that is news.
+    /// Records the owner of `other` as a witness, if this lineage is incomplete and the two share a branch. Returns true if
+    /// the witness is new.
     pub(crate) fn add_witness(&mut self, other: &Self) -> bool {
         if self.witnesses.len() == WITNESSES_MAX && !self.witnesses.contains(&other.owner) {
             self.witnesses.clear();
         }
-        !self.is_whole && self.shares_a_branch(other) && self.witnesses.insert(other.owner)
+        if self.is_whole || !self.shares_a_branch(other) {
+            return false;
+        }
+        self.witnesses.insert(other.owner)
     }
 
     /// Returns true if it can be told from a history that has begun anew.
@@ -349,7 +387,8 @@ impl Lineage {
         self.is_whole || !self.witnesses.is_empty()
     }
 
-    /// Takes over the history of the leader of the last term, whose entries raft has put here. Returns true if it has.
+    /// Replaces an untracked lineage with that of the leader of its last term, cut off at this one's index. Raft guarantees
+    /// that both have the same entries up to there. Returns true if it was replaced.
     pub(crate) fn adopt(&mut self, leader: &Self) -> bool {
         let index = self.index;
         let term = self.term;
@@ -376,7 +415,7 @@ impl Lineage {
         }
     }
 
-    /// Returns the branches that begin from `from` to `to`, cut off after `to`.
+    /// Returns the branches whose first index is in `from..=to`, cut off after `to`.
     fn between(&self, from: u64, to: u64) -> impl Iterator<Item = Branch> {
         let inside = self
             .branches
@@ -394,18 +433,28 @@ impl Lineage {
             return Some(false);
         }
         let from = self.known_from().max(other.known_from());
-        let ends =
-            |history: &Self| Vec::from_iter(history.between(from, to).map(|b| (b.id, b.last)));
-        (from <= to).then(|| ends(self) == ends(other))
+        if from > to {
+            return None;
+        }
+        let branch_ends = |lineage: &Self| {
+            let branches = lineage.between(from, to);
+            Vec::from_iter(branches.map(|branch| (branch.id, branch.last)))
+        };
+        Some(branch_ends(self) == branch_ends(other))
     }
 
+    /// Returns true if the two are known to start from different states, or if one has started over after the other.
     fn has_other_origin(&self, other: &Self) -> bool {
-        let origins = self.origin.zip(other.origin);
-        let differs = origins.is_some_and(|(own, its)| own.id != its.id)
-            || self.has_begun_anew_after(other)
-            || other.has_begun_anew_after(self);
         // A member that joins has no state yet.
-        self.index > 0 && other.index > 0 && differs
+        if self.index == 0 || other.index == 0 {
+            return false;
+        }
+        if let (Some(origin), Some(other_origin)) = (self.origin, other.origin)
+            && origin.id != other_origin.id
+        {
+            return true;
+        }
+        self.has_begun_anew_after(other) || other.has_begun_anew_after(self)
     }
 
     /// Returns true if its owner was seen in the known part of `earlier`, and now has a whole history that ends before that.
@@ -426,10 +475,15 @@ impl Lineage {
     /// Returns the relation of what clients have written into this copy to another one.
     #[must_use]
     pub fn relation_to(&self, other: &Self) -> Relation {
+        if self.is_blank {
+            return Relation::Contained;
+        }
+        if other.index == 0 {
+            return Relation::Ahead;
+        }
+        // Entries after the newest branch contain no requests.
         let end = self.branches.last().map_or(0, |newest| newest.last);
         match self.agrees_with(other, end.min(other.index)) {
-            _ if self.is_blank => Relation::Contained,
-            _ if other.index == 0 => Relation::Ahead,
             None => Relation::Unknown,
             Some(false) => Relation::Another,
             Some(true) if end <= other.index => Relation::Contained,
@@ -437,23 +491,26 @@ impl Lineage {
         }
     }
 
-    /// Returns the first part of this history that the other lacks. An origin with data counts as a branch without entries.
+    /// Returns the first branch of this lineage that the other lacks, wholly or in part. An origin with data counts as a
+    /// branch without entries.
     #[must_use]
     pub fn parting_from(&self, other: &Self) -> Option<Branch> {
-        let origin = self.origin.filter(|origin| !origin.is_empty());
-        let origin = origin.filter(|_| self.has_other_origin(other));
-        let has = |own: &Branch| {
-            other
-                .branches
-                .iter()
-                .any(|b| b.id == own.id && b.last >= own.last)
+        let has_other_origin = self.has_other_origin(other);
+        if has_other_origin
+            && let Some(origin) = self.origin
+            && !origin.is_empty()
+        {
+            return Some(origin.as_branch());
+        }
+        // If the two overlap, branches before the known part of the other cannot be compared, and are skipped.
+        let overlaps = !has_other_origin && other.known_from() <= self.index;
+        let from = if overlaps { other.known_from() } else { 0 };
+        let other_contains = |branch: &Branch| {
+            let mut candidates = other.branches.iter();
+            candidates.any(|candidate| candidate.id == branch.id && candidate.last >= branch.last)
         };
-        let from = match other.known_from() {
-            from if from > self.index || self.has_other_origin(other) => 0,
-            from => from,
-        };
-        let branch = || self.between(from, u64::MAX).find(|own| !has(own));
-        origin.map(Origin::as_branch).or_else(branch)
+        self.between(from, u64::MAX)
+            .find(|branch| !other_contains(branch))
     }
 
     /// Returns true if the origin or a branch has this id.

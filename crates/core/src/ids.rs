@@ -71,7 +71,8 @@ pub fn cluster_id(members: &[MemberId]) -> ClusterId {
     ClusterId(first_u64(&hash.finalize()))
 }
 
-fn first_u64(digest: &[u8]) -> u64 {
+/// Returns the first 8 bytes of a hash as a big-endian number.
+pub(crate) fn first_u64(digest: &[u8]) -> u64 {
     let mut first = [0; 8];
     first.copy_from_slice(&digest[..8]);
     u64::from_be_bytes(first)

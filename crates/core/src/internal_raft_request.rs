@@ -9,8 +9,13 @@ use crate::v2_request::{METHOD_FIELD, V2Request};
 use crate::versions::Version;
 
 const HEADER_FIELD: u32 = 100;
+/// A Protobuf key has the wire type in its lowest bits, and the field number above them.
+const WIRE_TYPE_BITS: u32 = 3;
+const WIRE_TYPE_MASK: u64 = (1 << WIRE_TYPE_BITS) - 1;
 const WIRE_VARINT: u64 = 0;
 const WIRE_LEN: u64 = 2;
+/// Room for the keys and lengths of the header and the request, in bytes.
+const FRAMING_BYTES_MAX: usize = 24;
 
 /// Encodes the data of an entry: the request in its field and the header in field 100, the lower field number first.
 ///
@@ -31,7 +36,7 @@ pub(crate) fn encode(
     let body_len = raw.map_or_else(|| request.encoded_len(), Bytes::len);
     let field = request.field();
     let header_len = header.encoded_len();
-    let mut data = BytesMut::with_capacity(body_len + header_len + 24);
+    let mut data = BytesMut::with_capacity(body_len + header_len + FRAMING_BYTES_MAX);
     let header_first = field > HEADER_FIELD;
     if header_first {
         put_header(&header, header_len, &mut data);
@@ -151,13 +156,14 @@ pub(crate) fn downgrade_test_version(data: &[u8]) -> Option<Version> {
 fn split_field(mut data: &[u8]) -> Result<(u64, &[u8], &[u8]), String> {
     let key = prost::encoding::decode_varint(&mut data).map_err(|e| e.to_string())?;
     let value = prost::encoding::decode_varint(&mut data).map_err(|e| e.to_string())?;
-    match key & 7 {
-        WIRE_VARINT => Ok((key >> 3, &[], data)),
+    let field = key >> WIRE_TYPE_BITS;
+    match key & WIRE_TYPE_MASK {
+        WIRE_VARINT => Ok((field, &[], data)),
         WIRE_LEN => {
             let len = usize::try_from(value).unwrap_or(usize::MAX);
-            match (data.get(..len), data.get(len..)) {
-                (Some(bytes), Some(rest)) => Ok((key >> 3, bytes, rest)),
-                _ => Err("a field ends after the data".to_owned()),
+            match data.split_at_checked(len) {
+                Some((bytes, rest)) => Ok((field, bytes, rest)),
+                None => Err("a field ends after the data".to_owned()),
             }
         }
         _ => Err("a field of fixed size".to_owned()),

@@ -36,12 +36,19 @@ impl LagWatchdog {
     /// Makes one check, and returns true if the member is behind. It stays so until it applies a later entry in time.
     pub fn check(&mut self, leader_committed: u64, applied: u64) -> bool {
         self.checks += 1;
-        if applied >= self.awaited.min(leader_committed) {
-            self.is_behind &= self.checks > self.checks_max && applied < leader_committed;
+        let has_applied_awaited = applied >= self.awaited.min(leader_committed);
+        if has_applied_awaited {
+            let was_in_time = self.checks <= self.checks_max;
+            let has_caught_up = applied >= leader_committed;
+            if was_in_time || has_caught_up {
+                self.is_behind = false;
+            }
             self.awaited = leader_committed;
             self.checks = 0;
         }
-        self.is_behind |= self.checks >= self.checks_max;
+        if self.checks >= self.checks_max {
+            self.is_behind = true;
+        }
         self.is_behind
     }
 }

@@ -331,8 +331,9 @@ impl Member {
         if self.stores.cluster.members().count() == 1 {
             self.election_advance_until_ms = None;
         }
-        let is_hurried = self.config.initial_election_tick_advance || self.is_single_member();
-        if is_hurried && self.is_sole_voter() && !self.has_failed() {
+        let may_campaign_early =
+            self.config.initial_election_tick_advance || self.is_single_member();
+        if may_campaign_early && self.is_sole_voter() && !self.has_failed() {
             // No other member can lead, so there is nothing to wait for.
             let _ = self.node.campaign();
         }
@@ -478,12 +479,13 @@ impl Member {
             log.committed,
         );
         // Learners may already have applied entries that this member may not apply yet.
-        let may_lag =
-            self.is_waiting_for_disk() || self.long_writes.is_running() && !self.is_single_member();
-        let reads_at_once = self.is_caught_up_leader() && self.is_sole_voter() && !may_lag;
+        let may_lag = self.is_waiting_for_disk()
+            || (self.long_writes.is_running() && !self.is_single_member());
+        let reads_need_no_index = self.is_caught_up_leader() && self.is_sole_voter() && !may_lag;
         self.shared_status
             .set_long_write(self.long_writes.is_running());
-        self.shared_status.set_linearizable_reads(reads_at_once);
+        self.shared_status
+            .set_linearizable_reads(reads_need_no_index);
         let held_bytes = self.node.store().entry_bytes();
         let is_long = held_bytes > self.config.bounds.held_bytes / 2;
         self.shared_status.set_long_log(is_long);

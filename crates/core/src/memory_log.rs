@@ -138,9 +138,9 @@ impl MemoryLog {
 
     /// Returns the kept entries after one index, up to and including another.
     pub(crate) fn entries_between(&self, after: u64, until: u64) -> impl Iterator<Item = &Entry> {
-        let known = usize::try_from(after.saturating_sub(self.base.index)).unwrap_or(usize::MAX);
-        let rest = self.entries.iter().skip(known);
-        rest.take_while(move |e| e.index <= until)
+        let skipped = usize::try_from(after.saturating_sub(self.base.index)).unwrap_or(usize::MAX);
+        let later = self.entries.iter().skip(skipped);
+        later.take_while(move |e| e.index <= until)
     }
 
     /// Returns the index of the first entry that is kept, or that will be.
@@ -212,16 +212,16 @@ impl Storage for MemoryLog {
         );
         let limit = max_size.into().unwrap_or(u64::MAX);
         let mut bytes = 0;
-        let mut found = Vec::new();
+        let mut entries = Vec::new();
         for entry in (low..high).filter_map(|index| self.entry(index)) {
             bytes += entry.data.len() as u64 + ENTRY_OVERHEAD_BYTES;
             // Raft needs at least one entry, however large it is.
-            if bytes > limit && !found.is_empty() {
+            if bytes > limit && !entries.is_empty() {
                 break;
             }
-            found.push(entry.clone());
+            entries.push(entry.clone());
         }
-        Ok(found)
+        Ok(entries)
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {

@@ -148,15 +148,17 @@ fn check_proposed(entries: &[Entry]) -> Result<(), RejectReason> {
 /// Checks that the entries directly follow the message's index, without gaps, and that their terms do not decrease.
 fn check_appended(message: &Message, term: u64) -> Result<(), RejectReason> {
     let mut index = message.index.unwrap_or(0);
-    let mut before = message.log_term.unwrap_or(0);
+    let mut previous_term = message.log_term.unwrap_or(0);
     for entry in &message.entries {
+        // Only checks that the type is known.
         entry_type(entry)?;
         let entry_term = entry.term.unwrap_or(0);
         index = index.checked_add(1).ok_or(RejectReason::BadEntries)?;
-        if entry.index != Some(index) || entry_term < before.max(1) || entry_term > term {
+        let is_term_valid = (previous_term.max(1)..=term).contains(&entry_term);
+        if entry.index != Some(index) || !is_term_valid {
             return Err(RejectReason::BadEntries);
         }
-        before = entry_term;
+        previous_term = entry_term;
     }
     Ok(())
 }

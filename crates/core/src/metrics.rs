@@ -239,11 +239,15 @@ pub struct MemberMetrics {
 
 impl Default for MemberMetrics {
     fn default() -> Self {
-        let times = || ExponentialHistogram::new(FIRST_APPLY_BOUND_NS);
-        let own = || ExponentialHistogram::new(FIRST_REQUEST_BOUND_NS);
+        let apply_histogram = || ExponentialHistogram::new(FIRST_APPLY_BOUND_NS);
+        let request_histogram = || ExponentialHistogram::new(FIRST_REQUEST_BOUND_NS);
         Self {
-            applies: (0..Request::OPS).map(|_| [times(), times()]).collect(),
-            own_requests: (0..Request::OPS).map(|_| [own(), own()]).collect(),
+            applies: (0..Request::OPS)
+                .map(|_| [apply_histogram(), apply_histogram()])
+                .collect(),
+            own_requests: (0..Request::OPS)
+                .map(|_| [request_histogram(), request_histogram()])
+                .collect(),
             ranges: Counter::default(),
             puts: Counter::default(),
             deletes: Counter::default(),

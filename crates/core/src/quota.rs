@@ -134,16 +134,21 @@ pub fn put_cost(put: &pb::PutRequest) -> i64 {
 
 /// Returns the cost of a transaction in bytes: that of its more expensive branch, including nested transactions.
 pub fn txn_cost(txn: &pb::TxnRequest) -> i64 {
-    let branch = |ops: &[pb::RequestOp]| {
-        ops.iter().fold(0_i64, |sum, op| {
-            sum.saturating_add(match &op.request {
-                Some(request_op::Request::RequestPut(put)) => put_cost(put),
-                Some(request_op::Request::RequestTxn(nested)) => txn_cost(nested),
-                _ => 0,
-            })
-        })
-    };
-    branch(&txn.success).max(branch(&txn.failure))
+    branch_cost(&txn.success).max(branch_cost(&txn.failure))
+}
+
+/// Returns the cost of one branch of a transaction in bytes.
+fn branch_cost(ops: &[pb::RequestOp]) -> i64 {
+    let mut total: i64 = 0;
+    for op in ops {
+        let op_cost = match &op.request {
+            Some(request_op::Request::RequestPut(put)) => put_cost(put),
+            Some(request_op::Request::RequestTxn(nested)) => txn_cost(nested),
+            _ => 0,
+        };
+        total = total.saturating_add(op_cost);
+    }
+    total
 }
 
 fn len(bytes: &[u8]) -> i64 {

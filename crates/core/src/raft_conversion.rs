@@ -25,18 +25,18 @@ pub(crate) fn conf_change_entry(data: Bytes) -> Entry {
 }
 
 pub(crate) fn wal_entry_to_raft(entry: quorate_wal::Entry) -> Entry {
-    let mut to = Entry {
+    let mut converted = Entry {
         term: entry.term,
         index: entry.index,
         data: entry.data,
         ..Entry::default()
     };
-    to.set_entry_type(match entry.kind {
+    converted.set_entry_type(match entry.kind {
         1 => EntryType::EntryConfChange,
         2 => EntryType::EntryConfChangeV2,
         _ => EntryType::EntryNormal,
     });
-    to
+    converted
 }
 
 pub(crate) fn wal_entry_from_raft(entry: Entry) -> quorate_wal::Entry {
@@ -116,16 +116,17 @@ impl Cluster {
 /// because `Hash` covers this row.
 pub(crate) fn conf_state_json(conf: &ConfState) -> String {
     let mut json = String::from("{");
-    let mut list = |name: &str, ids: &[u64]| {
+    for (name, ids) in [
+        ("voters", &conf.voters),
+        ("learners", &conf.learners),
+        ("voters_outgoing", &conf.voters_outgoing),
+        ("learners_next", &conf.learners_next),
+    ] {
         if !ids.is_empty() {
             let ids: Vec<String> = ids.iter().map(u64::to_string).collect();
             json += &format!("\"{name}\":[{}],", ids.join(","));
         }
-    };
-    list("voters", &conf.voters);
-    list("learners", &conf.learners);
-    list("voters_outgoing", &conf.voters_outgoing);
-    list("learners_next", &conf.learners_next);
+    }
     json + &format!("\"auto_leave\":{}}}", conf.auto_leave)
 }
 
@@ -155,12 +156,12 @@ pub(crate) fn conf_change_to_raft(
     } else {
         change.node_id.unwrap_or(0)
     };
-    let mut to = raft::eraftpb::ConfChange {
+    let mut converted = raft::eraftpb::ConfChange {
         node_id,
         ..raft::eraftpb::ConfChange::default()
     };
-    to.set_change_type(kind);
-    Some(to)
+    converted.set_change_type(kind);
+    Some(converted)
 }
 
 /// Converts a received message that passed [`crate::message_validation`] for raft. Returns `None` for a type of message
@@ -168,9 +169,14 @@ pub(crate) fn conf_change_to_raft(
 ///
 /// Fields 13 and 14 have different meanings in the two schemas and are never copied.
 pub(crate) fn message_to_raft(message: raftpb::Message) -> Option<Message> {
-    let kind = kind_to_raft(raftpb::MessageType::try_from(message.r#type.unwrap_or(0)).ok()?)?;
-    let entries: Option<Vec<Entry>> = message.entries.into_iter().map(entry_to_raft).collect();
-    let mut to = Message {
+    let wire_kind = raftpb::MessageType::try_from(message.r#type.unwrap_or(0)).ok()?;
+    let kind = kind_to_raft(wire_kind)?;
+    let entries = message
+        .entries
+        .into_iter()
+        .map(entry_to_raft)
+        .collect::<Option<Vec<Entry>>>()?;
+    let mut converted = Message {
         to: message.to.unwrap_or(0),
         from: message.from.unwrap_or(0),
         term: message.term.unwrap_or(0),
@@ -182,12 +188,12 @@ pub(crate) fn message_to_raft(message: raftpb::Message) -> Option<Message> {
         context: message.context.unwrap_or_default(),
         ..Message::default()
     };
-    to.set_msg_type(kind);
-    to.set_entries(entries?.into());
+    converted.set_msg_type(kind);
+    converted.set_entries(entries.into());
     if kind == MessageType::MsgSnapshot {
-        to.set_snapshot(snapshot_to_raft(message.snapshot.unwrap_or_default()));
+        converted.set_snapshot(snapshot_to_raft(message.snapshot.unwrap_or_default()));
     }
-    Some(to)
+    Some(converted)
 }
 
 /// Converts raft's message for sending.
@@ -221,14 +227,14 @@ fn entry_to_raft(entry: raftpb::Entry) -> Option<Entry> {
         raftpb::EntryType::EntryConfChange => EntryType::EntryConfChange,
         raftpb::EntryType::EntryConfChangeV2 => EntryType::EntryConfChangeV2,
     };
-    let mut to = Entry {
+    let mut converted = Entry {
         term: entry.term.unwrap_or(0),
         index: entry.index.unwrap_or(0),
         data: entry.data.unwrap_or_default(),
         ..Entry::default()
     };
-    to.set_entry_type(kind);
-    Some(to)
+    converted.set_entry_type(kind);
+    Some(converted)
 }
 
 fn entry_from_raft(entry: Entry) -> raftpb::Entry {
@@ -248,16 +254,16 @@ fn entry_from_raft(entry: Entry) -> raftpb::Entry {
 /// Converts the position and configuration of a received snapshot for raft, and drops its data.
 fn snapshot_to_raft(snapshot: raftpb::Snapshot) -> Snapshot {
     let metadata = snapshot.metadata.unwrap_or_default();
-    let mut to = SnapshotMetadata {
+    let mut raft_metadata = SnapshotMetadata {
         index: metadata.index.unwrap_or(0),
         term: metadata.term.unwrap_or(0),
         ..SnapshotMetadata::default()
     };
-    to.set_conf_state(conf_state_to_raft(&metadata.conf_state.unwrap_or_default()));
-    // Only members of etcd before 3.7 need this data. Quorate installs the received database instead.
-    let mut raft = Snapshot::default();
-    raft.set_metadata(to);
-    raft
+    raft_metadata.set_conf_state(conf_state_to_raft(&metadata.conf_state.unwrap_or_default()));
+    // Only members of etcd before 3.7 need the snapshot's data. Quorate installs the received database instead.
+    let mut raft_snapshot = Snapshot::default();
+    raft_snapshot.set_metadata(raft_metadata);
+    raft_snapshot
 }
 
 fn snapshot_from_raft(mut snapshot: Snapshot) -> raftpb::Snapshot {

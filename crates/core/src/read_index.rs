@@ -100,24 +100,24 @@ impl ReadIndexQueue {
 
     /// Starts the next batch if it is due, or retries the current one after its timeout or if `at_once` is true.
     ///
-    /// Returns the id, taken from `id`, of the ReadIndex request to send; `None` if there is nothing to send.
+    /// Returns the id, taken from `next_id`, of the ReadIndex request to send; `None` if there is nothing to send.
     pub(crate) fn begin_or_retry(
         &mut self,
         now_ms: u64,
         at_once: bool,
-        id: impl FnOnce() -> u64,
+        next_id: impl FnOnce() -> u64,
     ) -> Option<u64> {
         let is_due = self.is_due(now_ms);
         match &mut self.current {
             Some(batch) if at_once || now_ms >= batch.asked_ms + RETRY_MS => {
-                let id = id();
+                let id = next_id();
                 batch.ids.push(id);
                 batch.asked_ms = now_ms;
                 Some(id)
             }
             None if is_due => {
                 self.last_batch_ms = now_ms;
-                let id = id();
+                let id = next_id();
                 let waiting = std::mem::take(&mut self.next);
                 self.current = Some(ReadIndexBatch {
                     ids: vec![id],
@@ -175,13 +175,7 @@ impl ReadIndexQueue {
     pub(crate) fn expire(&mut self, now_ms: u64) -> Vec<WaitingRead> {
         let mut expired = Vec::new();
         let mut remove_expired = |waiting: &mut Vec<WaitingRead>| {
-            waiting.retain(|w| {
-                let over = w.ends_ms <= now_ms;
-                if over {
-                    expired.push(*w);
-                }
-                !over
-            });
+            expired.extend(waiting.extract_if(.., |read| read.ends_ms <= now_ms));
         };
         remove_expired(&mut self.next);
         if let Some(batch) = &mut self.current {

@@ -43,9 +43,9 @@ impl ActivePeers {
         &self,
         ids: impl Iterator<Item = MemberId>,
     ) -> Option<MemberId> {
-        ids.filter_map(|id| self.0.get(&id).map(|since| (*since, id)))
-            .min()
-            .map(|(_, id)| id)
+        let connected = ids.filter_map(|id| self.0.get(&id).map(|since_ms| (*since_ms, id)));
+        let (_, oldest) = connected.min()?;
+        Some(oldest)
     }
 }
 
@@ -83,6 +83,7 @@ impl ReconfigState<'_> {
         error: &Error,
     ) -> LogEvent {
         let (voters, started) = self.voters_without(None);
+        // The event reports the numbers of voters after the change.
         let (id, voters, started) = match change {
             MemberChange::Add { peer_urls, .. } => {
                 let id = member_id(peer_urls, "", Some(unix_s));
@@ -113,7 +114,8 @@ impl ReconfigState<'_> {
         if !is_learner && !is_rebuilt {
             check_enough_started(voters + 1, started)?;
         }
-        if voters == 1 || self.connected_voters() > voters.div_ceil(2) {
+        let quorum_after = voters.div_ceil(2) + 1;
+        if voters == 1 || self.connected_voters() >= quorum_after {
             Ok(())
         } else {
             Err(Error::Unhealthy)
@@ -126,14 +128,16 @@ impl ReconfigState<'_> {
         if self.cluster.member(id.0).is_some_and(|m| m.is_learner) {
             return Ok(());
         }
-        let (rest, started) = self.voters_without(Some(id));
-        check_enough_started(rest, started)?;
+        let (remaining, started) = self.voters_without(Some(id));
+        check_enough_started(remaining, started)?;
         // A member that is down is not part of the working quorum.
         if id != self.own && !self.active_peers.is_active(id) {
             return Ok(());
         }
         let (voters, _) = self.voters_without(None);
-        if self.connected_voters() > 1 + voters.saturating_sub(1) / 2 {
+        let quorum_after = voters.saturating_sub(1) / 2 + 1;
+        // The member to remove counts as one of the connected voters, so they must exceed that quorum.
+        if self.connected_voters() > quorum_after {
             Ok(())
         } else {
             Err(Error::Unhealthy)
@@ -149,15 +153,19 @@ impl ReconfigState<'_> {
 
     /// Returns the number of voters, and how many of them have started. Does not count the member `id`.
     fn voters_without(&self, id: Option<MemberId>) -> (usize, usize) {
-        let rest = || {
-            self.cluster
-                .voters()
-                .filter(move |m| Some(MemberId(m.id)) != id)
-        };
-        (
-            rest().count(),
-            rest().filter(|m| !m.name.is_empty()).count(),
-        )
+        let mut voters = 0;
+        let mut started = 0;
+        for voter in self.cluster.voters() {
+            if Some(MemberId(voter.id)) == id {
+                continue;
+            }
+            voters += 1;
+            // As in etcd, a member has started if it has a name.
+            if !voter.name.is_empty() {
+                started += 1;
+            }
+        }
+        (voters, started)
     }
 }
 

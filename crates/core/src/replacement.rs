@@ -10,7 +10,10 @@ pub enum ReplacementStep {
     Remove,
 }
 
-/// Returns the steps that are left. A dead voter is removed first: with its successor, the quorum would grow without it.
+/// Returns the remaining steps to replace the member `old` with `new`. `old` is `None` once it is removed, and `new` is `None`
+/// until it is added. `is_alive` is true if `old` still runs.
+///
+/// A dead voter is removed first, because adding its successor would raise the quorum while it cannot vote.
 #[doc(hidden)]
 #[must_use]
 pub fn replacement_steps(

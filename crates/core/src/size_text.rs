@@ -14,15 +14,16 @@ pub fn humanized(size: u64) -> String {
         scale *= 1_000;
         unit += 1;
     }
+    // The size in tenths of the unit, rounded to the nearest.
     let tenths = (u128::from(size) * 10 + u128::from(scale) / 2) / u128::from(scale);
     if tenths < 100 {
         format!("{}.{} {}", tenths / 10, tenths % 10, UNITS[unit])
     } else {
         // Ties are rounded to even, as Go does when it prints a float without decimal places.
         let whole = tenths / 10;
-        let rest = tenths % 10;
-        let up = rest > 5 || (rest == 5 && whole % 2 == 1);
-        format!("{} {}", whole + u128::from(up), UNITS[unit])
+        let tenth_digit = tenths % 10;
+        let rounds_up = tenth_digit > 5 || (tenth_digit == 5 && whole % 2 == 1);
+        format!("{} {}", whole + u128::from(rounds_up), UNITS[unit])
     }
 }
 

@@ -93,7 +93,7 @@ impl StateCheck {
         }
     }
 
-    /// Takes the digests of one round and the current alarms. Returns true if the leader must compare the states now.
+    /// Handles the digests of one round and the current alarms. Returns true if the leader must compare the states now.
     pub(crate) fn handle_digests(
         &mut self,
         now_ms: u64,
@@ -101,18 +101,22 @@ impl StateCheck {
         alarms: &[pb::AlarmMember],
     ) -> bool {
         self.has_old_alarm &= has_unattributed_alarm(alarms);
-        let is_suspected =
-            |r: &DigestResponse| r.differs_at > self.cleared_until.get(&r.id).copied();
-        let reason: Vec<_> = responses.iter().map(|r| (r.id, is_suspected(r))).collect();
+        let reason: Vec<_> = responses
+            .iter()
+            .map(|response| (response.id, self.is_suspected(response)))
+            .collect();
+        // The pause grows only while the same members respond and the same ones are suspected.
         if reason != self.last_reason {
             self.pause_ms = 0;
         }
         self.last_reason = reason;
-        let is_needed = |(_, is_suspected): &(MemberId, bool)| {
-            *is_suspected || self.has_old_alarm || self.is_requested
-        };
-        let waits = now_ms < self.next_ms.max(self.started_ms + self.pause_ms);
-        if waits || !self.last_reason.iter().any(is_needed) {
+        let has_suspect = self
+            .last_reason
+            .iter()
+            .any(|&(_, is_suspected)| is_suspected);
+        let is_wanted = has_suspect || self.has_old_alarm || self.is_requested;
+        let is_pausing = now_ms < self.next_ms.max(self.started_ms + self.pause_ms);
+        if is_pausing || !is_wanted || responses.is_empty() {
             return false;
         }
         self.started_ms = now_ms;
@@ -121,11 +125,21 @@ impl StateCheck {
         true
     }
 
+    /// Returns true if a member's digest differs at an index that no earlier comparison of states has cleared.
+    fn is_suspected(&self, response: &DigestResponse) -> bool {
+        let Some(index) = response.differs_at else {
+            return false;
+        };
+        let cleared_until = self.cleared_until.get(&response.id);
+        cleared_until.is_none_or(|cleared_index| index > *cleared_index)
+    }
+
     /// Takes the result of a comparison, and returns what the leader must do.
     pub(crate) fn handle_states(&mut self, now_ms: u64, states: CapturedStates<'_>) -> Conclusion {
         self.next_ms = now_ms + PAUSE_RATIO_MIN * now_ms.saturating_sub(self.started_ms);
         let is_member = |id: &MemberId| states.members.iter().any(|m| m.id == id.0);
         self.cleared_until.retain(|id, _| is_member(id));
+        // A suspect whose state is equal has a harmless difference in its digest, which lasts until the epoch ends.
         let was_suspected = |id: &MemberId| self.last_reason.contains(&(*id, true));
         for id in states.equal_ids().filter(was_suspected) {
             self.cleared_until.insert(id, epoch_end(states.index));
@@ -151,13 +165,20 @@ impl CapturedStates<'_> {
         matches!(self.verdict(), Verdict::Others(ids) | Verdict::Unknown(ids) if ids.contains(&id))
     }
 
+    /// Decides which members have diverged. Voters are judged by a majority vote. Other members are judged only if a majority
+    /// agrees with the leader. Returns `Agreed` if the leader's own summary is missing.
     fn verdict(&self) -> Verdict {
         if !self.summaries.contains_key(&self.leader) {
             return Verdict::Agreed;
         }
-        let fingerprint = |id| Some((id, self.summaries.get(&id)?.fingerprint()));
-        let of_voters: Vec<_> = self.voters().filter_map(fingerprint).collect();
-        let mut diverged = match majority_verdict(self.leader, &of_voters, self.voters().count()) {
+        let mut fingerprints = Vec::new();
+        for id in self.voters() {
+            if let Some(summary) = self.summaries.get(&id) {
+                fingerprints.push((id, summary.fingerprint()));
+            }
+        }
+        let mut diverged = match majority_verdict(self.leader, &fingerprints, self.voters().count())
+        {
             Verdict::Agreed => Vec::new(),
             Verdict::Others(voters) => voters,
             verdict => return verdict,
@@ -165,9 +186,10 @@ impl CapturedStates<'_> {
         if self.has_agreeing_majority() {
             diverged.extend(self.differing_ids().filter(|id| !self.is_voter(*id)));
         }
-        match diverged.is_empty() {
-            true => Verdict::Agreed,
-            false => Verdict::Others(diverged),
+        if diverged.is_empty() {
+            Verdict::Agreed
+        } else {
+            Verdict::Others(diverged)
         }
     }
 

@@ -144,12 +144,8 @@ fn users_of(auth: &AuthStore) -> Part {
     part.add(&[u8::from(auth.is_enabled())]);
     for user in &users {
         part.add(user.as_bytes());
-        part.add(
-            auth.user_get(user)
-                .unwrap_or_default()
-                .join("\0")
-                .as_bytes(),
-        );
+        let user_roles = auth.user_get(user).unwrap_or_default();
+        part.add(user_roles.join("\0").as_bytes());
     }
     for role in &roles {
         part.add(role.as_bytes());
@@ -157,7 +153,9 @@ fn users_of(auth: &AuthStore) -> Part {
         let permissions = auth.role_get(role).unwrap_or_default();
         let mut encoded: Vec<_> = permissions.iter().map(|p| p.encode_to_vec()).collect();
         encoded.sort_unstable();
-        encoded.iter().for_each(|permission| part.add(permission));
+        for permission in &encoded {
+            part.add(permission);
+        }
     }
     part.count = (users.len() + roles.len()) as u64;
     part

@@ -385,11 +385,13 @@ impl MemberStatus {
     /// Sets term, leader, last index and commit index. Counts a change of the leader.
     pub(crate) fn set_raft(&self, term: u64, leader: MemberId, appended: u64, committed: u64) {
         self.appended.store(appended, Ordering::Release);
-        if self.term.swap(term, Ordering::AcqRel) != term {
-            // Only the leader of this term is believed.
+        let previous_term = self.term.swap(term, Ordering::AcqRel);
+        if previous_term != term {
+            // Only a commit index from the leader of the current term counts.
             self.set_leader_committed(0);
         }
-        if self.leader.swap(leader.0, Ordering::AcqRel) != leader.0 && leader.0 != 0 {
+        let previous_leader = self.leader.swap(leader.0, Ordering::AcqRel);
+        if previous_leader != leader.0 && leader.0 != 0 {
             self.leader_changes.fetch_add(1, Ordering::Relaxed);
         }
         self.committed.store(committed, Ordering::Release);
@@ -448,8 +450,10 @@ impl MemberStatus {
     pub(crate) fn set_cluster(&self, cluster: &Cluster) {
         let mut details = self.details.write();
         details.members = Arc::new(cluster.to_wire());
-        if !cluster.removed().eq(details.removed.iter().copied()) {
+        let is_removed_unchanged = cluster.removed().eq(details.removed.iter().copied());
+        if !is_removed_unchanged {
             details.removed = Arc::new(cluster.removed().collect());
+            // A removal restarts all absences, so that only one member rejoins at a time.
             details.absent.clear();
         }
         details.cluster_version = cluster.version().into();

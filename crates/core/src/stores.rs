@@ -77,11 +77,13 @@ impl Stores {
         request: &Request,
     ) -> Option<Result<(), quorate_auth::Error>> {
         let is_complete = Cell::new(true);
+        // A lease whose keys exceed the meter yields none, and the result of the check is then discarded.
         let keys_of = |id| {
-            let fits = meter
-                .charge(self.lessor.key_count_of(id) * CHECKED_KEY_WORK)
-                .is_ok();
-            is_complete.set(is_complete.get() && fits);
+            let work = self.lessor.key_count_of(id) * CHECKED_KEY_WORK;
+            let fits = meter.charge(work).is_ok();
+            if !fits {
+                is_complete.set(false);
+            }
             self.lessor.iter_keys(id).take_while(move |_| fits)
         };
         let result =

@@ -46,6 +46,7 @@ fn parse_host_port(url: &str) -> HostPort {
     }
     let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
     let (host, port) = match authority.rsplit_once(':') {
+        // A colon inside the brackets of an IPv6 address does not start a port.
         Some((host, port)) if !port.contains(']') => (host, port),
         _ => (authority, ""),
     };
@@ -56,10 +57,13 @@ fn parse_host_port(url: &str) -> HostPort {
     };
     let host = host.to_ascii_lowercase();
     let host = host.strip_suffix('.').unwrap_or(&host);
-    let address = host
+    let bracketed = host
         .strip_prefix('[')
-        .and_then(|host| host.strip_suffix(']'))
-        .map_or_else(|| short_ipv4(host).map(IpAddr::V4), ipv6);
+        .and_then(|host| host.strip_suffix(']'));
+    let address = match bracketed {
+        Some(inner) => ipv6(inner),
+        None => short_ipv4(host).map(IpAddr::V4),
+    };
     match address {
         None => HostPort {
             host: host.to_owned(),
@@ -84,31 +88,32 @@ fn ipv6(host: &str) -> Option<IpAddr> {
 
 /// Parses an IPv4 address as the system does. It also accepts fewer than four numbers, and octal and hexadecimal ones: `127.1`.
 fn short_ipv4(host: &str) -> Option<Ipv4Addr> {
-    let number = |text: &str| -> Option<u32> {
-        if !text.starts_with(|c: char| c.is_ascii_digit()) {
-            return None;
-        }
-        match text.strip_prefix("0x") {
-            Some(digits) => u32::from_str_radix(digits, 16).ok(),
-            None if text.len() > 1 && text.starts_with('0') => {
-                u32::from_str_radix(&text[1..], 8).ok()
-            }
-            None => text.parse().ok(),
-        }
-    };
-    let numbers: Vec<u32> = host.split('.').map(number).collect::<Option<_>>()?;
-    let (last, first) = numbers.split_last()?;
-    if first.len() > 3 {
+    let numbers: Vec<u32> = host.split('.').map(ipv4_number).collect::<Option<_>>()?;
+    let (last, leading) = numbers.split_last()?;
+    if leading.len() > 3 {
         return None;
     }
-    let mut address: u32 = 0;
-    for byte in first {
-        address = address << 8 | u32::from(u8::try_from(*byte).ok()?);
+    // Each leading number is one octet. The last number fills the remaining octets, and must fit into them.
+    let mut octets = last.to_be_bytes();
+    for (octet, number) in octets.iter_mut().zip(leading) {
+        if *octet != 0 {
+            return None;
+        }
+        *octet = u8::try_from(*number).ok()?;
     }
-    let bits = 8 * (4 - u32::try_from(first.len()).ok()?);
-    let fits = bits == 32 || *last >> bits == 0;
-    let address = u64::from(address) << bits | u64::from(*last);
-    fits.then(|| u32::try_from(address).ok().map(Ipv4Addr::from))?
+    Some(Ipv4Addr::from(octets))
+}
+
+/// Parses one number of an IPv4 address: hexadecimal after `0x`, octal after `0`, and otherwise decimal.
+fn ipv4_number(text: &str) -> Option<u32> {
+    if !text.starts_with(|c: char| c.is_ascii_digit()) {
+        return None;
+    }
+    match text.strip_prefix("0x") {
+        Some(digits) => u32::from_str_radix(digits, 16).ok(),
+        None if text.len() > 1 && text.starts_with('0') => u32::from_str_radix(&text[1..], 8).ok(),
+        None => text.parse().ok(),
+    }
 }
 
 #[cfg(test)]

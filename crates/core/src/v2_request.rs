@@ -57,12 +57,16 @@ struct AttributesJson {
 impl V2Request {
     /// Decodes the data of a normal entry. Returns `None` if it is no valid request to the v2 store.
     pub fn decode(data: &Bytes) -> Option<Self> {
-        let method = Method::decode(data.clone()).ok()?.method;
-        let is_nested = !METHODS.contains(&&method[..]);
-        let fields = Fields::decode(if is_nested { method } else { data.clone() }).ok()?;
+        // Field 2 is the method of a bare v2 request, or the whole v2 request inside an `InternalRaftRequest`.
+        let field_2 = Method::decode(data.clone()).ok()?.method;
+        let is_bare = METHODS.contains(&field_2.as_ref());
+        let request = if is_bare { data.clone() } else { field_2 };
+        let fields = Fields::decode(request).ok()?;
+        // The v2 store keeps cluster data under `/0`, and the keys of clients under `/1`. The longest path of interest has four
+        // segments, and a fifth shows that a path is longer.
         let path = String::from_utf8_lossy(&fields.path);
-        let names: Vec<&str> = path.split('/').skip(1).take(5).collect();
-        Some(match (&fields.method[..], &names[..]) {
+        let segments: Vec<&str> = path.split('/').skip(1).take(5).collect();
+        Some(match (&fields.method[..], &segments[..]) {
             (b"PUT", ["0", "version"]) => Self::Version(ClusterVersionSetRequest {
                 ver: String::from_utf8(fields.value.to_vec()).ok()?,
             }),

@@ -132,12 +132,14 @@ impl Store {
     /// Returns the node at a path. Creates it and the directories above it if needed.
     fn node(&mut self, path: &str, index: usize) -> &mut Node {
         let mut node = &mut self.root;
-        for (end, _) in path.match_indices('/').skip(1).chain([(path.len(), "")]) {
-            let path = &path[..end];
-            let name = path.rsplit('/').next().unwrap_or_default();
+        // The prefixes of `/a/b/c` are `/a`, `/a/b` and the path itself.
+        let inner_slashes = path.match_indices('/').skip(1).map(|(offset, _)| offset);
+        for end in inner_slashes.chain([path.len()]) {
+            let prefix = &path[..end];
+            let name = prefix.rsplit('/').next().unwrap_or_default();
             let children = node.children.get_or_insert_default();
             let child = children.entry(name.to_owned());
-            node = child.or_insert_with(|| Node::directory(path, index));
+            node = child.or_insert_with(|| Node::directory(prefix, index));
         }
         node
     }
@@ -155,6 +157,7 @@ impl Store {
         self.sets += usize::from(action == "set");
     }
 
+    /// Serializes the store as etcd does: the tree, the last [`EVENTS_MAX`] writes, and statistics.
     fn to_json(&self) -> String {
         let last = self.events.len();
         let size = last.min(EVENTS_MAX);

@@ -42,12 +42,8 @@ pub(crate) fn versions_match_target(
 
 /// Returns the lowest version of the members, or `None` if the version of any of them is unknown.
 fn lowest(members: &[(MemberId, Option<Version>)]) -> Option<Version> {
-    let mut lowest = None;
-    for (_, version) in members {
-        let version = (*version)?;
-        lowest = Some(lowest.map_or(version, |l: Version| l.min(version)));
-    }
-    lowest
+    // `None` is less than any version, so one unknown version makes the minimum `None`.
+    members.iter().map(|(_, version)| *version).min().flatten()
 }
 
 #[cfg(test)]

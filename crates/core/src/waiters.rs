@@ -168,16 +168,16 @@ impl Waiters {
     /// Returns its token and the id of the changed member. Leaves a waiter of another kind alone, because two members
     /// may use the same request id.
     pub(crate) fn take_change(&mut self, id: u64) -> Option<(Token, MemberId)> {
-        let Waiter::Change {
-            token, id: about, ..
+        let &Waiter::Change {
+            token,
+            id: member_id,
+            ..
         } = self.by_id.get(&id)?
         else {
             return None;
         };
-        let token = *token;
-        let about = *about;
         self.take(id);
-        Some((token, about))
+        Some((token, member_id))
     }
 
     pub(crate) fn contains(&self, id: u64) -> bool {
@@ -198,30 +198,37 @@ impl Waiters {
     /// Returns the request id and data of the oldest pending member change that may be lost and can be proposed again.
     /// Each call of [`Self::mark_conf_changes_lost`] allows one.
     pub(crate) fn take_retry(&mut self) -> Option<(u64, Bytes)> {
-        let last = self.maybe_lost_until_id.take()?;
-        let pending = self.by_id.iter().filter_map(|(id, waiter)| match waiter {
-            Waiter::Change { data, .. } if *id <= last => Some((*id, data.clone()?)),
+        let last_id = self.maybe_lost_until_id.take()?;
+        let retryable = self.by_id.iter().filter_map(|(&id, waiter)| match waiter {
+            Waiter::Change {
+                data: Some(data), ..
+            } if id <= last_id => Some((id, data)),
             _ => None,
         });
-        pending.min_by_key(|(id, _)| *id)
+        let (id, data) = retryable.min_by_key(|&(id, _)| id)?;
+        Some((id, data.clone()))
     }
 
     /// Binds the requests to `term` if all are writes of clients. Otherwise returns false, and binds none.
     pub(crate) fn bind_all(&mut self, ids: impl Iterator<Item = u64> + Clone, term: u64) -> bool {
-        let mut bind = |id: u64, to: Option<u64>| match self.by_id.get_mut(&id) {
-            Some(Waiter::Client { bound_term, .. }) => {
-                *bound_term = to;
-                true
+        for id in ids.clone() {
+            if !self.set_bound_term(id, Some(term)) {
+                for id in ids {
+                    self.set_bound_term(id, None);
+                }
+                return false;
             }
-            _ => false,
+        }
+        true
+    }
+
+    /// Sets the term to which a client's write is bound. Returns false if request `id` is no such write.
+    fn set_bound_term(&mut self, id: u64, term: Option<u64>) -> bool {
+        let Some(Waiter::Client { bound_term, .. }) = self.by_id.get_mut(&id) else {
+            return false;
         };
-        if ids.clone().all(|id| bind(id, Some(term))) {
-            return true;
-        }
-        for id in ids {
-            bind(id, None);
-        }
-        false
+        *bound_term = term;
+        true
     }
 
     /// Unbinds the writes of terms before `term`. Returns the data of their entries, the oldest first.
@@ -231,8 +238,9 @@ impl Waiters {
             if let Waiter::Client {
                 data, bound_term, ..
             } = waiter
-                && bound_term.take_if(|bound| *bound < term).is_some()
+                && bound_term.is_some_and(|bound| bound < term)
             {
+                *bound_term = None;
                 unbound.push((*id, data.clone()));
             }
         }

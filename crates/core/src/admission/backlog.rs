@@ -6,6 +6,10 @@ use super::TURN_COST;
 /// Cost that a flow which was not refused may always have waiting, even if a stall has made all shares small.
 const UNREFUSED_BACKLOG_MIN: u64 = 4 * TURN_COST;
 
+/// Indexes into [`Backlog::served`] and [`Backlog::was_refused`]. A period lasts from one sweep to the next.
+const PREVIOUS_PERIOD: usize = 0;
+pub(super) const CURRENT_PERIOD: usize = 1;
+
 /// Waiting calls of one flow.
 #[derive(Debug)]
 pub(super) struct Backlog<T> {
@@ -34,7 +38,13 @@ pub(super) struct Waiting<T> {
 impl<T> Backlog<T> {
     /// Returns the cost that was admitted between two sweeps: the larger of the last period and the current one.
     pub(super) fn served(&self) -> u64 {
-        self.served[0].max(self.served[1])
+        self.served[PREVIOUS_PERIOD].max(self.served[CURRENT_PERIOD])
+    }
+
+    /// Makes the current period the previous one, and starts an empty one.
+    pub(super) fn start_period(&mut self) {
+        self.served = [self.served[CURRENT_PERIOD], 0];
+        self.was_refused = [self.was_refused[CURRENT_PERIOD], false];
     }
 
     /// Returns the cost that may wait during an overload. `served_max` is the most that any connection got in a period.

@@ -69,11 +69,19 @@ impl<V: Default> FairQueue<V> {
             // A flow earns no credit for the time in which it was idle.
             flow.served = flow.served.max(self.virtual_time);
             let light_end = self.virtual_time + turn_cost.div_ceil(2);
-            let start = (flow.served >= light_end).then_some(flow.served);
-            flow.turn_end = start.map_or(light_end, |start| start + turn_cost);
+            let is_light = flow.served < light_end;
+            let start = if is_light { None } else { Some(flow.served) };
+            flow.turn_end = if is_light {
+                light_end
+            } else {
+                flow.served + turn_cost
+            };
             self.sequence += 1;
-            let sequence = self.sequence;
-            let position = *flow.position.insert(Position { start, sequence });
+            let position = Position {
+                start,
+                sequence: self.sequence,
+            };
+            flow.position = Some(position);
             self.order.insert(position, key);
         }
         &mut flow.value
@@ -108,9 +116,11 @@ impl<V: Default> FairQueue<V> {
     /// flows that have got less.
     pub fn charge(&mut self, key: u64, cost: u64) {
         let turn_cost = self.turn_cost();
-        let first = self.order.first_key_value();
-        let start = first.and_then(|(position, _)| position.start);
-        self.virtual_time = self.virtual_time.max(start.unwrap_or(0));
+        if let Some((first, _)) = self.order.first_key_value()
+            && let Some(turn_start) = first.start
+        {
+            self.virtual_time = self.virtual_time.max(turn_start);
+        }
         let Some(flow) = self.flows.get_mut(&key) else {
             return;
         };
@@ -133,9 +143,8 @@ impl<V: Default> FairQueue<V> {
     /// flows that have used no more than their share.
     pub fn sweep(&mut self, mut visit: impl FnMut(&mut V) -> bool) {
         self.flows.retain(|_, flow| {
-            if !visit(&mut flow.value)
-                && let Some(position) = flow.position.take()
-            {
+            let still_waits = visit(&mut flow.value);
+            if !still_waits && let Some(position) = flow.position.take() {
                 self.order.remove(&position);
             }
             flow.position.is_some() || flow.served > self.virtual_time

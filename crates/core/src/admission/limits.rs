@@ -25,22 +25,25 @@ pub struct AdmissionLimits {
 impl AdmissionLimits {
     /// Returns the limits for one of `queues` queues in front of the same raft loop.
     pub fn new(queues: usize, request_timeout_ms: u64) -> Self {
-        let share = |all: u64, least: u64| (all / queues.max(1) as u64).max(least);
+        const KIB: u64 = 1 << 10;
+        const MIB: u64 = 1 << 20;
+        const GIB: u64 = 1 << 30;
+        let per_queue = |total: u64| total / queues.max(1) as u64;
         Self {
-            burst: 5 << 20,
-            // Each queue stands for a processor. With few of them, more calls in progress would only wait for one.
-            window_min: share(4 << 20, 256 << 10).min(1 << 20),
-            window_max: 64 << 20,
+            burst: 5 * MIB,
+            // There is one queue per processor. With few processors, more calls in progress would only wait for one.
+            window_min: per_queue(4 * MIB).clamp(256 * KIB, MIB),
+            window_max: 64 * MIB,
             latency_us: 5_000,
             wait_us: 100_000,
             backlog_calls: 20_000,
-            backlog_max: share(2 << 30, 256 << 20),
+            backlog_max: per_queue(2 * GIB).max(256 * MIB),
             timeout_us: request_timeout_ms.saturating_mul(1_000),
         }
     }
 
-    /// Returns the limits for one of `queues` queues that count their waiting calls together, up to a cost of `bytes`. The calls
-    /// in progress get a sixth of that. The raft loop lets no more wait for a flush, and would refuse the others.
+    /// Returns the limits for one of `queues` queues that share a budget of `bytes` for their waiting calls. All calls in
+    /// progress are limited to a sixth of it, because the raft loop refuses writes once that much waits for a flush.
     #[doc(hidden)]
     #[must_use]
     pub fn shared_within(self, queues: usize, bytes: u64) -> Self {

@@ -79,12 +79,22 @@ impl Window {
         let latency_us = round.latency_sum_us / round.calls;
         self.usual_latency_us = latency_us.min(self.last_latency_us);
         self.last_latency_us = latency_us;
-        let work_us = busy_us.saturating_sub(round.busy_us);
-        let work_us = work_us.max(round.bytes / BYTES_PER_US);
-        let for_latency = self.cost.saturating_mul(limits.latency_us) / latency_us.max(1);
-        let for_use = self.cost.saturating_mul(length_us) / (work_us * UNDERUSED_PARTS).max(1);
-        let most = self.cost * if round.was_full { 2 } else { 1 };
-        let wanted = for_latency.max(for_use).clamp(self.cost / 2, most);
+        // The work of the round is that of the raft loop, or that of the disk and the network if it is larger.
+        let loop_work_us = busy_us.saturating_sub(round.busy_us);
+        let work_us = loop_work_us.max(round.bytes / BYTES_PER_US);
+        // Both sizes assume that latency and work are proportional to the window.
+        let size_for_latency = self.cost.saturating_mul(limits.latency_us) / latency_us.max(1);
+        let size_for_utilization =
+            self.cost.saturating_mul(length_us) / (work_us * UNDERUSED_PARTS).max(1);
+        // In one round the window may halve, or double if a call had to wait for room.
+        let size_max = if round.was_full {
+            2 * self.cost
+        } else {
+            self.cost
+        };
+        let wanted = size_for_latency
+            .max(size_for_utilization)
+            .clamp(self.cost / 2, size_max);
         self.cost = wanted.min(limits.window_max).max(limits.window_min);
     }
 }

@@ -84,25 +84,17 @@ impl Timekeeper {
         self.late_start_ms = Some(since_ms);
     }
 
-    /// Records the member's state. Without a late start, the first call must find it up to date. Returns true if the caller must begin a linearizable
-    /// read, and pass its result to [`Self::handle_read`].
+    /// Records the member's state in `times`. Without a late start, the member must be up to date at the first call.
+    ///
+    /// Returns true if the caller must begin a linearizable read, and pass its result to [`Self::handle_read`].
     pub fn observe(&mut self, times: &mut AppliedTimes, seen: Observation) -> bool {
         let now_ms = seen.now_ms;
         let unix_ms = seen.applied.time_ms;
         let offset_ms = unix_ms.wrapping_sub(now_ms).cast_signed();
         match self.offset_ms.replace(offset_ms) {
             None => self.complete_ms = now_ms,
-            Some(before) if before.abs_diff(offset_ms) > SLACK_MS => {
-                // The machine may have been suspended, which only the wall clock shows.
-                times.marks.clear();
-                let earlier = self.jump.map_or(u64::MAX, |(since_ms, _)| since_ms);
-                self.jump = Some((
-                    earlier.min(times.now_ms).min(unix_ms),
-                    seen.applied.revision,
-                ));
-                self.needs_read = true;
-                self.complete_ms = now_ms;
-                self.read_ms = None;
+            Some(previous_ms) if previous_ms.abs_diff(offset_ms) > SLACK_MS => {
+                self.handle_clock_jump(times, seen);
             }
             Some(_) => {}
         }
@@ -115,24 +107,52 @@ impl Timekeeper {
         if !self.needs_read {
             self.follow(seen);
         }
-        let complete_ms = unix_ms.saturating_sub(now_ms.saturating_sub(self.complete_ms));
-        let since_ms = complete_ms.saturating_sub(self.margin_ms);
-        let since_ms = since_ms.min(self.late_start_ms.unwrap_or(u64::MAX));
-        let late_since_ms = self.jump.map(|(since_ms, _)| since_ms);
-        self.jump
-            .take_if(|(_, revision)| *revision < seen.applied.revision);
-        times.push(
-            seen.applied,
-            late_since_ms.or(self.needs_read.then_some(since_ms)),
-        );
-        times.now_ms = unix_ms;
-        times.complete_until_ms = match self.needs_read {
-            true => since_ms,
-            false => complete_ms + self.slack_ms,
+        // `self.complete_ms` is on the monotonic clock, and marks are on the wall clock.
+        let behind_ms = now_ms.saturating_sub(self.complete_ms);
+        let complete_unix_ms = unix_ms.saturating_sub(behind_ms);
+        let mut lacking_since_ms = complete_unix_ms.saturating_sub(self.margin_ms);
+        if let Some(late_start_ms) = self.late_start_ms {
+            lacking_since_ms = lacking_since_ms.min(late_start_ms);
+        }
+
+        let late_since_ms = if let Some((jump_ms, jump_revision)) = self.jump {
+            if jump_revision < seen.applied.revision {
+                self.jump = None;
+            }
+            Some(jump_ms)
+        } else if self.needs_read {
+            Some(lacking_since_ms)
+        } else {
+            None
         };
-        let begins = self.needs_read && self.read_ms.is_none() && seen.contact != Contact::None;
-        self.read_ms = self.read_ms.or(begins.then_some(now_ms));
-        begins
+        times.push(seen.applied, late_since_ms);
+        times.now_ms = unix_ms;
+        times.complete_until_ms = if self.needs_read {
+            lacking_since_ms
+        } else {
+            complete_unix_ms + self.slack_ms
+        };
+
+        let begins_read =
+            self.needs_read && self.read_ms.is_none() && seen.contact != Contact::None;
+        if begins_read {
+            self.read_ms = Some(now_ms);
+        }
+        begins_read
+    }
+
+    /// Forgets all marks after a jump of the wall clock, and requires a new read. The machine may have been suspended,
+    /// which only the wall clock shows.
+    fn handle_clock_jump(&mut self, times: &mut AppliedTimes, seen: Observation) {
+        times.marks.clear();
+        let mut earliest_ms = times.now_ms.min(seen.applied.time_ms);
+        if let Some((previous_jump_ms, _)) = self.jump {
+            earliest_ms = earliest_ms.min(previous_jump_ms);
+        }
+        self.jump = Some((earliest_ms, seen.applied.revision));
+        self.needs_read = true;
+        self.complete_ms = seen.now_ms;
+        self.read_ms = None;
     }
 
     /// Takes the news that the member may have lacked entries since a time. Call it before these are observed.
@@ -141,9 +161,11 @@ impl Timekeeper {
         self.complete_ms = self.complete_ms.min(since_ms);
     }
 
-    /// Takes the result of the last read that was requested. The member must have been observed since it has applied its entries.
+    /// Handles the result of the read that [`Self::observe`] requested. The member must have been observed since it applied
+    /// the entries that the read waited for.
     pub fn handle_read(&mut self, has_succeeded: bool) {
-        if let Some(read_ms) = self.read_ms.take().filter(|_| has_succeeded) {
+        let started_ms = self.read_ms.take();
+        if has_succeeded && let Some(read_ms) = started_ms {
             self.complete_ms = read_ms;
             self.margin_ms = 0;
             self.needs_read = false;
@@ -152,13 +174,16 @@ impl Timekeeper {
         }
     }
 
+    /// Advances `complete_ms` to the last time at which the member learned of a commit index that it has applied by now.
+    /// The oldest commit index that it has not applied yet is kept in `awaited`.
     fn follow(&mut self, seen: Observation) {
-        let (heard, margin_ms) = match seen.contact {
+        let (latest, margin_ms) = match seen.contact {
             Contact::None | Contact::Alone => return,
             Contact::Leads(committed) => ((committed, seen.now_ms), 2 * self.election_ms),
             Contact::Follows(committed, heard_ms) => ((committed, heard_ms), 0),
         };
-        for (index, at_ms) in self.awaited.take().into_iter().chain([heard]) {
+        let oldest_first = [self.awaited.take(), Some(latest)];
+        for (index, at_ms) in oldest_first.into_iter().flatten() {
             if index > seen.applied.index {
                 self.awaited = Some((index, at_ms));
                 return;
@@ -171,16 +196,22 @@ impl Timekeeper {
     }
 }
 
-/// Returns the milliseconds that a member must add to its clock to get that of most members. `differences` are those by which the
-/// clocks of the others are ahead. It stays at its `present` value while that is near enough, or while no clock has a majority.
+/// Returns the milliseconds that a member must add to its clock to get the median clock of the cluster.
+///
+/// `differences` are the milliseconds by which the other members' clocks are ahead. The `present` correction is kept while
+/// it is within half a second of the median. With an even number of clocks, any value between the middle two is a median.
 #[must_use]
 pub fn clock_correction(present: i64, differences: impl Iterator<Item = i64>) -> i64 {
-    let mut all = Vec::from_iter(differences.chain([0]));
-    all.sort_unstable();
-    let wanted = present.clamp(all[(all.len() - 1) / 2], all[all.len() / 2]);
-    match wanted.abs_diff(present) > SLACK_MS / 2 {
-        true => wanted,
-        false => present,
+    let own_difference = 0;
+    let mut sorted = Vec::from_iter(differences.chain([own_difference]));
+    sorted.sort_unstable();
+    let lower_median = sorted[(sorted.len() - 1) / 2];
+    let upper_median = sorted[sorted.len() / 2];
+    let median = present.clamp(lower_median, upper_median);
+    if median.abs_diff(present) > SLACK_MS / 2 {
+        median
+    } else {
+        present
     }
 }
 

@@ -25,9 +25,8 @@ impl Stores {
             Request::Authenticate(r) => {
                 // The token must have the same name on members of etcd. They use the consistent index, which is that of
                 // the previous entry. Source: etcd v3.7.1 server/etcdserver/apply/backend.go Authenticate.
-                let letters = &r.simple_token;
                 let index = ctx.index - 1;
-                let token = auth.authenticate(&r.name, letters, index, ctx.now_ms)?;
+                let token = auth.authenticate(&r.name, &r.simple_token, index, ctx.now_ms)?;
                 return Ok(AuthResponse::Token(token));
             }
             Request::AuthUserAdd(r) => auth.user_add(txn, r)?,
@@ -36,6 +35,7 @@ impl Stores {
             Request::AuthUserChangePassword(r) => auth.user_change_password(txn, r)?,
             Request::AuthUserGrantRole(r) => auth.user_grant_role(txn, r)?,
             Request::AuthUserRevokeRole(r) => auth.user_revoke_role(txn, r)?,
+            // No client of this member waits for the list, so it is not built.
             Request::AuthUserList(_) | Request::AuthRoleList(_) if ctx.response_limit.is_none() => {
             }
             Request::AuthUserList(_) => return Ok(AuthResponse::Names(auth.user_list())),

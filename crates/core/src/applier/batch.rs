@@ -264,10 +264,10 @@ impl ApplyBatch {
         stores: &mut Stores,
         required: Option<Version>,
     ) -> StorageVersion {
-        let Some(due) = stores.cluster.next_storage_version() else {
+        let Some(next_version) = stores.cluster.next_storage_version() else {
             return StorageVersion::Current;
         };
-        let version = due.to_owned();
+        let version = next_version.to_owned();
         let is_too_low = |needed| Version::parse(&version).is_none_or(|version| version < needed);
         match required {
             Some(needed) if is_too_low(needed) => StorageVersion::Kept { version, needed },

@@ -107,11 +107,12 @@ impl LongWrite {
         })
     }
 
+    /// Checks the request's permissions, including those for the keys of its leases, and records the result in its progress.
     fn check(mut self, auth: &AuthReader) -> LongWriteResult {
         let keys_of = |id| self.leases.get(&id).into_iter().flat_map(KeySnapshot::iter);
         let operation = self.request.operation();
-        self.progress.permission =
-            Some(auth.authorize_borrowed(&self.identity, Stage::Apply, &operation, keys_of));
+        let permission = auth.authorize_borrowed(&self.identity, Stage::Apply, &operation, keys_of);
+        self.progress.permission = Some(permission);
         let key_count: usize = self.leases.values().map(KeySnapshot::key_count).sum();
         LongWriteResult {
             progress: Some(self.progress),
@@ -120,6 +121,7 @@ impl LongWrite {
         }
     }
 
+    /// Executes the request on `kv`, which is a fork of the store. The lessor is updated later, on the raft loop.
     fn write(
         &mut self,
         kv: &mut Store,
@@ -153,16 +155,20 @@ impl LongWrite {
 }
 
 impl Writer {
+    /// Executes the write without a work limit, and then loads the values that the following entries need.
     fn run(mut self) -> LongWriteResult {
         let meter = WorkMeter::unlimited();
         let result = self.write.write(&mut self.kv, &mut self.txn, &meter);
-        let read_ahead = self.read_ahead.map(|later| later.run(&self.kv, &self.txn));
+        let read_ahead_index = match self.read_ahead {
+            Some(read_ahead) => read_ahead.run(&self.kv, &self.txn),
+            None => 0,
+        };
         self.write.progress.written = Some(Box::new((self.kv, result)));
         LongWriteResult {
             progress: Some(self.write.progress),
             txn: Some(self.txn),
             work: meter.done(),
-            read_ahead_index: read_ahead.unwrap_or(0),
+            read_ahead_index,
         }
     }
 }
@@ -191,20 +197,23 @@ impl LongWriteJob {
 }
 
 impl LongWriteResult {
-    /// Detaches deleted keys from their leases, for at most `work_max` or one key. Returns true if more are left.
+    /// Detaches as many deleted keys from their leases as `work_max` allows, but at least one. Returns true if more are left.
     pub(crate) fn detach_some(&mut self, lessor: &mut Lessor, work_max: usize) -> bool {
-        let written = self
-            .progress
-            .as_mut()
-            .and_then(|progress| progress.written.as_mut());
-        let deleted = match written.map(|written| &mut written.1) {
-            Some(Ok(KeysWritten::Delete(written))) => &mut written.result.changes.deleted,
-            Some(Ok(KeysWritten::Txn(written))) => &mut written.result.changes.deleted,
-            Some(Ok(KeysWritten::Revoke { changes, .. })) => &mut changes.deleted,
-            Some(Ok(KeysWritten::Put(_)) | Err(_)) | None => return false,
+        let Some(progress) = &mut self.progress else {
+            return false;
+        };
+        let Some((_fork, result)) = progress.written.as_deref_mut() else {
+            return false;
+        };
+        let deleted = match result {
+            Ok(KeysWritten::Delete(written)) => &mut written.result.changes.deleted,
+            Ok(KeysWritten::Txn(written)) => &mut written.result.changes.deleted,
+            Ok(KeysWritten::Revoke { changes, .. }) => &mut changes.deleted,
+            Ok(KeysWritten::Put(_)) | Err(_) => return false,
         };
         let keys_max = (work_max / WorkMeter::KEY_OPERATION).max(1);
-        for key in deleted.drain(deleted.len().saturating_sub(keys_max)..) {
+        let remaining = deleted.len().saturating_sub(keys_max);
+        for key in deleted.drain(remaining..) {
             lessor.detach(&key);
         }
         !deleted.is_empty()

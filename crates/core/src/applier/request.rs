@@ -76,11 +76,13 @@ impl Stores {
             _ => {}
         }
         self.check_alarms(request)?;
-        progress
-            .permission
-            .take()
-            .or_else(|| self.check_auth(ctx.meter, identity, request))
-            .ok_or(quorate_mvcc::Error::Interrupted)??;
+        let permission = match progress.permission.take() {
+            Some(checked_by_job) => checked_by_job,
+            None => self
+                .check_auth(ctx.meter, identity, request)
+                .ok_or(quorate_mvcc::Error::Interrupted)?,
+        };
+        permission?;
         progress.permission = Some(Ok(()));
         let cost = quota::cost(request);
         let fits = cost == 0 || ctx.quota.check_room(cost);
@@ -152,18 +154,19 @@ impl Stores {
                 effects.alarms_index.get_or_insert(ctx.index);
                 let capture = StateCapture::if_requested(request, ctx.index, self);
                 effects.state_capture = capture.or(effects.state_capture);
-                let before = self.alarm_list().len();
+                let count_before = self.alarm_list().len();
                 let selected = self.alarms.apply(txn, r);
-                let after = self.alarm_list().len();
-                let changed = selected.first().filter(|_| after != before);
-                effects
-                    .alarm_changes
-                    .extend(changed.map(|alarm| LogEvent::AlarmChanged {
+                let count_after = self.alarm_list().len();
+                if count_after != count_before
+                    && let Some(alarm) = selected.first()
+                {
+                    effects.alarm_changes.push(LogEvent::AlarmChanged {
                         index: ctx.index,
                         name: alarm.alarm().as_str_name(),
                         id: alarm.member_id,
-                        is_active: after > before,
-                    }));
+                        is_active: count_after > count_before,
+                    });
+                }
                 ApplyResult::Alarm(selected)
             }
             _ => ApplyResult::Auth {

@@ -110,14 +110,16 @@ impl Subscriptions {
         self.forget_unneeded();
     }
 
-    /// Takes one request that can be answered at the index `applied`. Returns its feed, and the first entry to hand out or
-    /// the reason why the feed has ended.
+    /// Takes one waiting request that can be answered at the index `applied`. Returns its feed, with the index of the first
+    /// entry to return or the reason why the feed has ended.
     pub(crate) fn take_request(
         &mut self,
         applied: u64,
     ) -> Option<(FeedId, Result<u64, FeedError>)> {
-        let is_due = |s: &Subscription| s.is_waiting && (s.end.is_some() || s.next <= applied);
-        let (id, subscription) = self.open.iter_mut().find(|(_, s)| is_due(s))?;
+        let (id, subscription) = self.open.iter_mut().find(|(_, subscription)| {
+            let has_reply = subscription.end.is_some() || subscription.next <= applied;
+            subscription.is_waiting && has_reply
+        })?;
         subscription.is_waiting = false;
         let result = match subscription.end {
             None => Ok(subscription.next),
@@ -181,9 +183,11 @@ impl Subscriptions {
         self.forget_unneeded();
     }
 
-    /// Returns the index up to which the log may be released now. `wanted` is a new index up to which the member no
-    /// longer needs it. The part that feeds still need is released by later calls. Nothing is released after a stop, because
-    /// the readers resume at the next start.
+    /// Limits the release of WAL segments to what the active feeds no longer need. Returns the index up to which the WAL may
+    /// be released now, or `None` if there is nothing new to release.
+    ///
+    /// `wanted` is a new index up to which the member itself no longer needs the WAL. The part that feeds still need is
+    /// remembered, and released by later calls. Nothing is released after a stop, because the readers resume at the next start.
     pub(crate) fn hold_back(&mut self, wanted: Option<u64>) -> Option<u64> {
         let target = wanted
             .or(self.deferred_release)

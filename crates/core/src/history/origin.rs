@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use sha1::{Digest as _, Sha1};
 
 use super::{Branch, Moment};
+use crate::ids::first_u64;
 
 /// Fingerprint of the state before the first leader. It is the same for all members that were restored from one backup, by
 /// whichever program.
@@ -42,14 +43,16 @@ impl Origin {
                     txn.scan_step_rows(),
                 )?;
                 let Some((last, _)) = rows.last() else { break };
-                rows.iter().for_each(|(key, _)| hash.update(key));
+                for (key, _) in &rows {
+                    hash.update(key);
+                }
                 from = Bound::Excluded(last.clone());
                 is_empty = false;
             }
         }
-        let bytes = hash.finalize().into_iter().take(8);
-        let id = bytes.fold(0, |id, byte| id << 8 | u64::from(byte));
+        let id = first_u64(&hash.finalize());
         Ok(Self {
+            // The id 0 is reserved for an empty database.
             id: if is_empty { 0 } else { id.max(1) },
             revision: newest.map_or(1, |newest| newest.main),
         })

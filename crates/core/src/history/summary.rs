@@ -46,10 +46,12 @@ impl LineageSummary {
     pub fn describe(&self, other: &Lineage) -> String {
         let revision = self.revision;
         let index = self.history.index;
-        let end = match self.later_writes {
-            _ if revision == 0 => format!("has no readable database, and ends at entry {index}"),
-            0 => format!("has revision {revision}, and ends at entry {index}"),
-            _ => format!("has revision {revision} or a later one, and ends at entry {index}"),
+        let end = if revision == 0 {
+            format!("has no readable database, and ends at entry {index}")
+        } else if self.later_writes == 0 {
+            format!("has revision {revision}, and ends at entry {index}")
+        } else {
+            format!("has revision {revision} or a later one, and ends at entry {index}")
         };
         let Some(Branch {
             id, first, begun, ..
@@ -57,13 +59,15 @@ impl LineageSummary {
         else {
             return format!("it {end}");
         };
-        let beginning = match (first, begun.unix_ms / 1_000) {
-            (0, _) => "was restored from a snapshot".to_owned(),
-            (_, 0) => format!("began at entry {first}"),
-            (_, seconds) => format!(
-                "began on {}",
-                quorate_go_std::time::format_rfc3339_seconds(seconds.cast_signed())
-            ),
+        let begun_unix_s = begun.unix_ms / 1_000;
+        // Only an origin has the first index 0. A time of 0 is unknown.
+        let beginning = if first == 0 {
+            "was restored from a snapshot".to_owned()
+        } else if begun_unix_s == 0 {
+            format!("began at entry {first}")
+        } else {
+            let time = quorate_go_std::time::format_rfc3339_seconds(begun_unix_s.cast_signed());
+            format!("began on {time}")
         };
         format!("history {id:016x} {beginning}, {end}")
     }

@@ -117,9 +117,8 @@ impl RowSink for LayoutSink<'_> {
     ) -> Result<Option<Revision>, ImageError> {
         let mut step = RevisionStep::new(rows_max);
         txn.visit_heads(from, Revision::MAX, |revision, tombstone, head, len| {
-            let measured = self
-                .0
-                .measure_row(revision.table_key(tombstone).as_bytes(), len);
+            let key = revision.table_key(tombstone);
+            let measured = self.0.measure_row(key.as_bytes(), len);
             step.add(revision, head.len(), measured.map_err(ImageError::from))
         })?;
         step.finish()

@@ -117,13 +117,13 @@ pub(super) fn import_image_with(
         info: SnapshotInfo::default(),
     };
     backend.begin_bulk_load();
-    pipeline.carry(&mut || batches.next(), &mut |rows| {
-        backend.append_rows(rows).map_err(ImageError::Backend)
-    })?;
-    let facts = batches.info;
+    let mut read = || batches.next();
+    let mut write = |rows: &[TableRow]| backend.append_rows(rows).map_err(ImageError::Backend);
+    pipeline.carry(&mut read, &mut write)?;
+    let info = batches.info;
     let applied = import.applied.unwrap_or(Applied {
-        index: facts.consistent_index,
-        term: facts.term,
+        index: info.consistent_index,
+        term: info.term,
         digest: 0,
     });
     let mut txn = backend.begin_apply(applied.index, applied.term);
@@ -138,7 +138,7 @@ pub(super) fn import_image_with(
         job.run()?;
     }
     assert_eq!(backend.durable(), applied, "all of the import is durable");
-    Ok(facts)
+    Ok(info)
 }
 
 /// Reader of the checked rows of an image, in batches.

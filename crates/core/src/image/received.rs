@@ -265,8 +265,12 @@ pub fn rename_received(
     index: u64,
 ) -> io::Result<()> {
     let is_database = path.to_string_lossy().ends_with(ROWS_SUFFIX);
-    let name = if is_database { rows_file } else { image_file };
-    let final_path = snap_dir.join(name(index));
+    let name = if is_database {
+        rows_file(index)
+    } else {
+        image_file(index)
+    };
+    let final_path = snap_dir.join(name);
     if final_path != path {
         disk.rename(path, &final_path)?;
         disk.sync_dir(snap_dir)?;

@@ -101,19 +101,22 @@ pub fn restore_backup(
     // The check of the backup takes half of the time.
     let marker = Marker::create(&**disk, &restore.data_dir)?;
     let checked = open_checked(disk, restore).and_then(|(backup, info)| {
-        let raise = |bump| raise_revision(info.revision, bump);
-        let newest = restore.bump_revision.map(raise).transpose()?;
-        Ok((backup, info, newest))
+        let bumped = match restore.bump_revision {
+            Some(bump) => Some(raise_revision(info.revision, bump)?),
+            None => None,
+        };
+        Ok((backup, info, bumped))
     });
-    let (backup, info, newest) = checked.inspect_err(|_| marker.cancel())?;
-    write_backend(disk, restore, &*backup, &initial_cluster, newest)?;
+    // A rejected backup leaves no files behind.
+    let (backup, info, bumped) = checked.inspect_err(|_| marker.cancel())?;
+    write_backend(disk, restore, &*backup, &initial_cluster, bumped)?;
     mark_new_history(&**disk, &restore.data_dir).map_err(io_error_at(&restore.data_dir))?;
     write_snapshot_and_wal(disk, restore, &initial_cluster)?;
     marker.remove()?;
     Ok(Restored {
         member_id: initial_cluster.member_id,
         cluster_id: initial_cluster.cluster_id,
-        revision: newest.unwrap_or(info.revision).main,
+        revision: bumped.unwrap_or(info.revision).main,
     })
 }
 
@@ -165,13 +168,12 @@ fn open_checked(
     let path = &restore.backup;
     let not_an_image = match ImageReader::open(&**disk, path) {
         Ok(image) => {
-            match (!restore.skip_hash_check)
-                .then(|| image.check_hash())
-                .transpose()?
-            {
-                None | Some(HashStatus::Whole) => {}
-                Some(HashStatus::Broken) => return Err(ImageError::BrokenSeal(path.clone())),
-                Some(HashStatus::Absent) => return Err(ImageError::NoSeal(path.clone())),
+            if !restore.skip_hash_check {
+                match image.check_hash()? {
+                    HashStatus::Whole => {}
+                    HashStatus::Broken => return Err(ImageError::BrokenSeal(path.clone())),
+                    HashStatus::Absent => return Err(ImageError::NoSeal(path.clone())),
+                }
             }
             let info = check_image(&image)?;
             if image.buckets().next().is_none() {
@@ -182,11 +184,13 @@ fn open_checked(
         Err(error @ quorate_snap::Error::NotAnImage { .. }) => error,
         Err(error) => return Err(error.into()),
     };
+    // The file may be a Quorate database. Opening one may write to it, so the writes go to a copy-on-write view.
     let view = Arc::new(CopyOnWriteDisk::new(Arc::clone(disk)));
     let backend = match Backend::open(view, path, quorate_backend::Options::default()) {
         Err(quorate_backend::Error::ForeignFile { .. }) => return Err(not_an_image.into()),
         opened => opened?,
     };
+    // A database file never has a hash.
     if !restore.skip_hash_check {
         return Err(ImageError::NoSeal(path.clone()));
     }
@@ -245,14 +249,12 @@ fn conf_state_of(members: &[ClusterMember]) -> raftpb::ConfState {
 
 /// Returns the rows that replace the old members and configuration in the database.
 fn member_rows(members: &[ClusterMember]) -> Vec<(Table, Bytes, Bytes)> {
-    let mut rows = Vec::from_iter(members.iter().map(|member| {
-        let key = format!("{:x}", member.id);
-        (
-            Table::Members,
-            Bytes::from(key),
-            Bytes::from(go_json(member)),
-        )
-    }));
+    let mut rows = Vec::with_capacity(members.len());
+    for member in members {
+        let key = Bytes::from(format!("{:x}", member.id));
+        let value = Bytes::from(go_json(member));
+        rows.push((Table::Members, key, value));
+    }
     let conf_state = conf_state_json(&conf_state_to_raft(&conf_state_of(members)));
     let key = Bytes::from_static(CONF_STATE_KEY);
     rows.push((Table::Meta, key, conf_state.into()));
@@ -355,7 +357,7 @@ fn write_backend(
 }
 
 /// Fills a new backend with the keys, leases and users of another cluster's image, for the sole member `own`. Each lease gets its
-/// whole time. Members, alarms and a downgrade are left out. The versions stay, up to `COPY_VERSION_MAX`.
+/// full TTL. Members, alarms and a downgrade are left out. The versions are kept, but lowered to at most `COPY_VERSION_MAX`.
 ///
 /// # Errors
 /// Those of [`import_image`](super::import_image).
@@ -368,22 +370,25 @@ pub fn import_copy(
     let mut rows = member_rows(&[own]);
     for row in image.table_rows(Table::Lease) {
         let (key, value) = row?;
-        let lease = leasepb::Lease::decode(value).ok();
-        if let Some(mut lease) = lease.filter(|lease| lease.remaining_ttl != 0) {
+        // A remaining TTL is a checkpoint, which would shorten the lease.
+        if let Ok(mut lease) = leasepb::Lease::decode(value)
+            && lease.remaining_ttl != 0
+        {
             lease.remaining_ttl = 0;
             rows.push((Table::Lease, key, lease.encode_to_vec().into()));
         }
     }
-    for (table, name) in [
+    for (table, version_key) in [
         (Table::Meta, STORAGE_VERSION_KEY),
         (Table::Cluster, CLUSTER_VERSION_KEY),
     ] {
         for row in image.table_rows(table) {
             let (key, value) = row?;
-            if key == name
+            if key == version_key
                 && let Some(version) = Version::parse(&String::from_utf8_lossy(&value))
             {
-                rows.push((table, key, version.min(COPY_VERSION_MAX).to_string().into()));
+                let capped = version.min(COPY_VERSION_MAX);
+                rows.push((table, key, capped.to_string().into()));
             }
         }
     }

@@ -28,6 +28,8 @@ const VERSION_BYTES: usize = 1;
 const TABLE: u8 = 1;
 const ROW: u8 = 2;
 const END: u8 = 3;
+/// Size of a table record before its name, in bytes: the type and the length of the name.
+const TABLE_HEADER_BYTES: usize = 2;
 /// Size of a row record before its key, in bytes.
 const ROW_HEADER_BYTES: usize = 9;
 /// Size of the end record, in bytes.
@@ -117,12 +119,11 @@ impl RowSink for Records {
         if key.len() > KEY_BYTES_MAX || value.len() > VALUE_BYTES_MAX {
             return Err(too_large());
         }
-        let [key_bytes, value_bytes] = [key, value].map(|part| u32::try_from(part.len()));
+        let key_bytes = u32::try_from(key.len()).map_err(|_| too_large())?;
+        let value_bytes = u32::try_from(value.len()).map_err(|_| too_large())?;
         self.bytes.push(ROW);
-        self.bytes
-            .extend(key_bytes.map_err(|_| too_large())?.to_le_bytes());
-        self.bytes
-            .extend(value_bytes.map_err(|_| too_large())?.to_le_bytes());
+        self.bytes.extend(key_bytes.to_le_bytes());
+        self.bytes.extend(value_bytes.to_le_bytes());
         self.bytes.extend_from_slice(key);
         self.bytes.extend_from_slice(value);
         self.rows += 1;
@@ -294,14 +295,15 @@ impl RowDecoder {
 
     /// Decodes the record that starts a table. Returns false if it is not complete yet.
     fn parse_table(&mut self) -> Result<bool, ImageError> {
-        let Some(bytes) = self.buffer.get(1) else {
+        let Some(&[_type, name_bytes]) = self.buffer.get(..TABLE_HEADER_BYTES) else {
             return Ok(false);
         };
-        let end = 2 + usize::from(*bytes);
-        if self.buffer.len() < end {
+        let record_bytes = TABLE_HEADER_BYTES + usize::from(name_bytes);
+        if self.buffer.len() < record_bytes {
             return Ok(false);
         }
-        let name = self.buffer.split_to(end).split_off(2);
+        let mut record = self.buffer.split_to(record_bytes);
+        let name = record.split_off(TABLE_HEADER_BYTES);
         let known = Table::ALL
             .into_iter()
             .find(|table| table.name().as_bytes() == &name[..]);
@@ -320,23 +322,23 @@ impl RowDecoder {
         let Some(header) = self.buffer.get(..ROW_HEADER_BYTES) else {
             return Ok(false);
         };
-        let mut sizes = &header[1..];
-        let mut size = || usize::try_from(sizes.get_u32_le()).unwrap_or(usize::MAX);
-        let key_bytes = size();
-        let value_bytes = size();
+        let mut lengths = &header[1..];
+        let key_bytes = usize::try_from(lengths.get_u32_le()).unwrap_or(usize::MAX);
+        let value_bytes = usize::try_from(lengths.get_u32_le()).unwrap_or(usize::MAX);
         if key_bytes == 0 || key_bytes > KEY_BYTES_MAX || value_bytes > VALUE_BYTES_MAX {
             return Err(damaged("malformed: a row is too large"));
         }
-        let bytes = ROW_HEADER_BYTES + key_bytes + value_bytes;
-        if self.buffer.len() < bytes {
+        let record_bytes = ROW_HEADER_BYTES + key_bytes + value_bytes;
+        if self.buffer.len() < record_bytes {
             return Ok(false);
         }
         let Some(table) = self.table else {
             return Err(damaged("malformed: a row has no table"));
         };
-        let mut key = self.buffer.split_to(bytes).freeze();
-        let value = key.split_off(ROW_HEADER_BYTES + key_bytes);
-        key.advance(ROW_HEADER_BYTES);
+        let mut record = self.buffer.split_to(record_bytes).freeze();
+        record.advance(ROW_HEADER_BYTES);
+        let key = record.split_to(key_bytes);
+        let value = record;
         if key <= self.last_key {
             return Err(damaged("malformed: keys are out of order"));
         }
@@ -347,7 +349,7 @@ impl RowDecoder {
             self.digest = Some(value.clone());
         }
         if !is_applied_index_row(table, &key) {
-            self.batch_bytes += ROW_OVERHEAD_BYTES + bytes;
+            self.batch_bytes += ROW_OVERHEAD_BYTES + record_bytes;
             self.batch.push((table, key, value));
         }
         Ok(true)

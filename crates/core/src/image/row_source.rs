@@ -77,7 +77,9 @@ impl Iterator for TableRows {
                 Ok(rows) => rows.into(),
                 Err(error) => return Some(Err(error.into())),
             };
-            self.from = Some(Bound::Excluded(self.read.back()?.0.clone()));
+            // An empty step ends the table, and leaves `self.from` at `None`.
+            let (last_key, _) = self.read.back()?;
+            self.from = Some(Bound::Excluded(last_key.clone()));
         }
         self.read.pop_front().map(Ok)
     }

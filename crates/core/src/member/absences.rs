@@ -17,7 +17,8 @@ pub(super) struct Absences {
 }
 
 impl Member {
-    /// Publishes the absent members after the connections were set.
+    /// Records since when each other member has had no connection, and publishes those that have had none for
+    /// [`ABSENT_ELECTIONS`] election timeouts. All times restart when a member is removed. Call it after the connections were set.
     pub(super) fn track_absences(&mut self) {
         let cluster = &self.stores.cluster;
         let absences = &mut self.absences;

@@ -46,6 +46,7 @@ impl Member {
     ///
     /// One transaction contains the whole batch: the backend stores all of it or nothing.
     pub(super) fn apply_batch(&mut self, mut batch: ApplyBatch, count: usize) {
+        // The stores match no index while the batch is open, so raft cannot take a snapshot of them.
         self.node.mut_store().set_snapshot_at(None);
         let mut results = BatchResults::default();
         // Kept to find out after the batch whether the cluster version has changed.
@@ -117,26 +118,29 @@ impl Member {
         entry: &Entry,
         results: &mut BatchResults,
     ) -> Result<Option<Box<LongWrite>>, ApplyError> {
-        let is_normal = entry.get_entry_type() == EntryType::EntryNormal;
-        let header = is_normal.then(|| internal_raft_request::header(&entry.data));
-        let header = header.flatten();
+        let header = match entry.get_entry_type() {
+            EntryType::EntryNormal => internal_raft_request::header(&entry.data),
+            _ => None,
+        };
         let id = header.as_ref().map_or(0, |header| header.id);
-        let waiter = header
-            .as_ref()
-            .and_then(|_| self.callers.waiters.take_for_entry(id, &entry.data));
+        let waiter = match header {
+            Some(_) => self.callers.waiters.take_for_entry(id, &entry.data),
+            None => None,
+        };
         let revision_before = self.stores.kv.current_revision();
         // The request was decoded when it was proposed.
         let request = waiter.as_ref().and_then(Waiter::request);
+        let client_waits = matches!(waiter, Some(Waiter::Client { .. }));
         let local = LocalContext {
             now_ms: self.now_ms,
             lease_checkpoint: self.config.lease_checkpoint,
             quota: &self.quota,
             meter,
-            response_limit: matches!(waiter, Some(Waiter::Client { .. }))
-                .then(|| response_limit(self.config.max_request_bytes)),
+            response_limit: client_waits.then(|| response_limit(self.config.max_request_bytes)),
         };
         let identity = header.map(internal_raft_request::identity_of);
-        let outcome = batch.execute(&mut self.stores, local, entry, identity.zip(request))?;
+        let decoded = identity.zip(request);
+        let outcome = batch.execute(&mut self.stores, local, entry, decoded)?;
         self.long_writes
             .spend(meter.done() + outcome.unmetered_work(entry));
         match outcome {
@@ -160,7 +164,9 @@ impl Member {
         self.feeds.record(self.applied, entry.data.len());
         self.record_history(entry);
         self.note_own_revision(id, entry, &outcome, revision_before);
-        if let Some((result, waiter)) = outcome.into_result().zip(waiter) {
+        if let Some(result) = outcome.into_result()
+            && let Some(waiter) = waiter
+        {
             self.finish_own_request_timer(id, true);
             results.requests.push((waiter, result));
         }

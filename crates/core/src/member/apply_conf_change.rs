@@ -48,6 +48,7 @@ impl Member {
         }
         match applied.result.clone().ok() {
             Some(PeerChange::Remove { id }) if id == own => self.actions.removed = true,
+            // A member has no connection to itself.
             Some(PeerChange::Add { id, .. } | PeerChange::Update { id, .. }) if id == own => {}
             Some(peer) => self.actions.peers.push(peer),
             None => {}

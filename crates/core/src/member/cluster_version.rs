@@ -73,8 +73,11 @@ impl VersionMonitor {
 
     /// Records that the entry at `index` needs `version`. Keeps the highest version so far, with the newest index.
     fn require(&mut self, version: Version, index: u64) {
-        let before = self.required.map(|(version, _)| version);
-        self.required = Some((before.map_or(version, |b| b.max(version)), index));
+        let highest = match self.required {
+            Some((before, _)) => before.max(version),
+            None => version,
+        };
+        self.required = Some((highest, index));
     }
 
     /// Returns the version that an entry after the last snapshot needs.
@@ -120,20 +123,23 @@ impl Member {
     ) {
         let token = caller.token;
         let cluster = &self.stores.cluster;
-        let under_way = cluster.downgrade().is_some();
-        let rejection = match action {
+        let is_downgrading = cluster.downgrade().is_some();
+        if action == DowngradeAction::Cancel {
             // etcd only logs that there is no downgrade to cancel.
-            DowngradeAction::Cancel if !under_way => return self.reply(token, SubmitResult::Done),
-            DowngradeAction::Cancel => None,
-            _ if cluster.parsed_version().and_then(Version::previous_minor) != Some(target) => {
-                Some(Error::InvalidDowngradeTarget)
+            if !is_downgrading {
+                return self.reply(token, SubmitResult::Done);
             }
-            _ if under_way => Some(Error::DowngradeInProcess),
-            DowngradeAction::Validate => return self.reply(token, SubmitResult::Done),
-            DowngradeAction::Enable => None,
-        };
-        if let Some(error) = rejection {
-            return self.reply(token, SubmitResult::Failed(error));
+        } else {
+            let allowed_target = cluster.parsed_version().and_then(Version::previous_minor);
+            if allowed_target != Some(target) {
+                return self.reply(token, SubmitResult::Failed(Error::InvalidDowngradeTarget));
+            }
+            if is_downgrading {
+                return self.reply(token, SubmitResult::Failed(Error::DowngradeInProcess));
+            }
+            if action == DowngradeAction::Validate {
+                return self.reply(token, SubmitResult::Done);
+            }
         }
         let enabled = action == DowngradeAction::Enable;
         let ver = if enabled {
@@ -154,13 +160,12 @@ impl Member {
         if self.has_failed() || !self.is_caught_up_leader() {
             return;
         }
-        let own = self.config.member_id;
         let version_of = |id: MemberId| {
-            if id == own {
+            if id == self.config.member_id {
                 return Version::parse(&self.config.cluster_version);
             }
-            let response = responses.iter().find(|(of, _)| *of == id)?;
-            Version::parse(response.1.as_deref()?)
+            let (_, version) = responses.iter().find(|(responder, _)| *responder == id)?;
+            Version::parse(version.as_deref()?)
         };
         let ids = self.stores.cluster.members().map(|m| MemberId(m.id));
         let versions: Vec<_> = ids.map(|id| (id, version_of(id))).collect();
@@ -183,32 +188,30 @@ impl Member {
         let is_check_due = std::mem::take(&mut self.version_monitor.is_downgrade_check_due);
         let cluster = &self.stores.cluster;
         let target = cluster.downgrade();
-        let (request, waiter) =
-            match versions::decide_cluster_version(cluster.parsed_version(), target, members) {
-                Some(version) => {
-                    self.actions.notices.push(LogEvent::VersionProposed {
-                        before: cluster.version().to_owned(),
-                        version: version.to_string(),
-                    });
-                    let ver = version.to_string();
-                    let request = Request::ClusterVersionSet(ClusterVersionSetRequest { ver });
-                    (request, Waiter::ClusterVersion)
-                }
-                None => match target.filter(|target| {
-                    is_check_due && versions::versions_match_target(*target, members)
-                }) {
-                    None => return,
-                    Some(target) => {
-                        let notice = LogEvent::Downgraded(target.to_string());
-                        self.actions.notices.push(notice);
-                        let request = Request::DowngradeInfoSet(DowngradeInfoSetRequest {
-                            enabled: false,
-                            ver: String::new(),
-                        });
-                        (request, Waiter::Internal)
-                    }
-                },
-            };
+        let next_version =
+            versions::decide_cluster_version(cluster.parsed_version(), target, members);
+        let (request, waiter) = if let Some(version) = next_version {
+            self.actions.notices.push(LogEvent::VersionProposed {
+                before: cluster.version().to_owned(),
+                version: version.to_string(),
+            });
+            let ver = version.to_string();
+            let request = Request::ClusterVersionSet(ClusterVersionSetRequest { ver });
+            (request, Waiter::ClusterVersion)
+        } else if let Some(target) = target
+            && is_check_due
+            && versions::versions_match_target(target, members)
+        {
+            let notice = LogEvent::Downgraded(target.to_string());
+            self.actions.notices.push(notice);
+            let request = Request::DowngradeInfoSet(DowngradeInfoSetRequest {
+                enabled: false,
+                ver: String::new(),
+            });
+            (request, Waiter::Internal)
+        } else {
+            return;
+        };
         self.version_monitor.proposed_until_ms = self.now_ms + self.config.request_timeout_ms();
         self.add_own_proposal(&request, waiter, entries);
     }
@@ -248,14 +251,10 @@ impl Member {
 
     /// Records the versions that the applied entries after the last snapshot need.
     pub(super) fn record_required_versions(&mut self) {
-        let applied = self.applied.index;
-        let applied = self.node.store().entries_until(applied);
-        let tests: Vec<_> = applied
-            .filter(|e| internal_raft_request::downgrade_test_version(&e.data).is_some())
-            .map(|e| (e.index, e.data.clone()))
-            .collect();
-        for (index, data) in tests {
-            self.record_required_version(index, &data);
+        for entry in self.node.store().entries_until(self.applied.index) {
+            if let Some(version) = internal_raft_request::downgrade_test_version(&entry.data) {
+                self.version_monitor.require(version, entry.index);
+            }
         }
     }
 

@@ -58,17 +58,17 @@ impl Compactions {
 
     /// Takes the next compaction if none runs and its entry is durable.
     fn take_next(&mut self, durable_index: u64) -> NextCompaction {
-        match self
-            .waiting
-            .pop_front_if(|(index, _)| !self.is_running && *index <= durable_index)
-        {
-            Some((_, job)) => {
-                self.is_running = true;
-                NextCompaction::Run(job)
-            }
-            None if self.is_running || self.waiting.is_empty() => NextCompaction::None,
-            None => NextCompaction::AfterFlush,
+        if self.is_running || self.waiting.is_empty() {
+            return NextCompaction::None;
         }
+        let Some((_, job)) = self
+            .waiting
+            .pop_front_if(|(index, _)| *index <= durable_index)
+        else {
+            return NextCompaction::AfterFlush;
+        };
+        self.is_running = true;
+        NextCompaction::Run(job)
     }
 
     /// Holds back a caller's result until all compactions scheduled so far are done.

@@ -27,36 +27,44 @@ impl Member {
 
     /// Publishes this member's own condition, once per tick.
     pub(super) fn publish_condition(&mut self) {
-        let others = self.stores.cluster.members().filter(|m| m.has_started());
+        let started = self
+            .stores
+            .cluster
+            .members()
+            .filter(|member| member.has_started());
         let is_unreached =
             |id: &MemberId| *id != self.config.member_id && !self.active_peers.is_active(*id);
-        let unreached = others.map(|m| MemberId(m.id)).filter(is_unreached);
+        let unreached = started
+            .map(|member| MemberId(member.id))
+            .filter(is_unreached);
         let status = &self.shared_status;
         status.set_unreached(unreached.collect());
         status.set_damaged(self.stores.backend.known_damage().is_some());
     }
 
-    /// Returns the last condition that a member has told, unless that is long ago.
+    /// Returns the last condition that a member has reported, unless the report is too old.
     pub(super) fn condition_of(&self, id: MemberId) -> Option<&Condition> {
         let is_recent = self.now_ms <= self.conditions.reported_ms + REPORT_AGE_MS_MAX;
         let report = self.conditions.reports.get(&id)?;
         report.as_ref().filter(|_| is_recent)
     }
 
-    /// Returns false if a member that this one reaches has no connection to `id`, as one of the two tells. It would have no leader
-    /// if `id` led.
+    /// Returns false if `id` or a member that is connected to this one reports that the two have no connection. That member
+    /// would have no leader if `id` led.
     pub(super) fn reaches_the_others(&self, id: MemberId) -> bool {
-        let misses = |from, to| {
+        let cannot_reach = |from, to| {
             self.condition_of(from)
-                .is_some_and(|told| told.unreached.contains(&to))
+                .is_some_and(|condition| condition.unreached.contains(&to))
         };
-        let mut reached = self.active_peers.0.keys();
-        !reached.any(|other| misses(id, *other) || misses(*other, id))
+        let mut connected = self.active_peers.0.keys();
+        !connected.any(|other| cannot_reach(id, *other) || cannot_reach(*other, id))
     }
 
-    /// Returns true if nothing that the members have told speaks against `id` as the next leader.
+    /// Returns true unless the members' reports show that `id` would be a bad leader.
     pub(super) fn is_fit_to_lead(&self, id: MemberId) -> bool {
-        let is_unfit = |told: &Condition| told.is_damaged || told.is_behind || told.room_bytes == 0;
+        let is_unfit = |condition: &Condition| {
+            condition.is_damaged || condition.is_behind || condition.room_bytes == 0
+        };
         self.reaches_the_others(id) && !self.condition_of(id).is_some_and(is_unfit)
     }
 }

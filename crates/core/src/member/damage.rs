@@ -36,22 +36,22 @@ impl Member {
         {
             return;
         }
-        let raft = &self.node.raft;
-        let committed = raft.raft_log.committed;
-        let is_fit = |id: &u64| {
-            let progress = raft.prs().get(*id);
-            progress.is_some_and(|p| p.recent_active && p.matched >= committed)
-                && self.is_fit_to_lead(MemberId(*id))
+        let Some(to) = self.best_transferee() else {
+            return;
         };
-        if let Some(to) = self.best_transferee().filter(is_fit) {
-            let told = self.condition_of(MemberId(to));
-            let interval_ms = match told.filter(|told| **told != Condition::UNTOLD) {
-                Some(_) => TRANSFER_INTERVAL_MS,
-                None => BLIND_TRANSFER_INTERVAL_MS,
-            };
-            self.next_damage_transfer_ms = self.now_ms + interval_ms;
-            self.actions.notices.push(LogEvent::UnfitLeader { to });
-            self.node.transfer_leader(to);
+        let raft = &self.node.raft;
+        let is_up_to_date = raft.prs().get(to).is_some_and(|progress| {
+            progress.recent_active && progress.matched >= raft.raft_log.committed
+        });
+        if !is_up_to_date || !self.is_fit_to_lead(MemberId(to)) {
+            return;
         }
+        let interval_ms = match self.condition_of(MemberId(to)) {
+            Some(condition) if *condition != Condition::UNTOLD => TRANSFER_INTERVAL_MS,
+            _ => BLIND_TRANSFER_INTERVAL_MS,
+        };
+        self.next_damage_transfer_ms = self.now_ms + interval_ms;
+        self.actions.notices.push(LogEvent::UnfitLeader { to });
+        self.node.transfer_leader(to);
     }
 }

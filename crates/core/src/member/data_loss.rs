@@ -191,8 +191,10 @@ impl DataLossDetector {
         tick_ms: u64,
         forget_ms: u64,
     ) -> bool {
-        let previous = self.evidence.filter(|(known, _)| *known == kind);
-        let previous = previous.map(|(_, series)| series);
+        let previous = match self.evidence {
+            Some((previous_kind, series)) if previous_kind == kind => Some(series),
+            _ => None,
+        };
         let series = MessageSeries::extended(previous, now_ms, tick_ms, forget_ms);
         self.evidence = Some((kind, series));
         let wait_ms = if kind == RejectReason::Conflict {
@@ -223,9 +225,11 @@ enum MemberListVerdict {
     DataLost(String),
 }
 
-/// Returns true if a message shows that the log of its sender has no entry of a leader: it is a vote request with such
-/// a log, or grants a vote to this member, whose log has none. A vote for a later term than this member in `own_term` has
-/// asked for was meant for the process that had the lost data.
+/// Returns true if a message shows that its sender's log has no entry of a leader. That holds for a vote request with such
+/// a log, and for a vote granted to this member, whose log has none.
+///
+/// A vote for a later term than this member has asked for in `own_term` does not count. It was meant for an earlier
+/// process, which had the lost data.
 fn shows_no_history(message: &Message, own_term: u64) -> bool {
     match message.r#type() {
         MessageType::MsgPreVote | MessageType::MsgVote => message.log_term() <= INITIAL_TERM,
@@ -262,22 +266,23 @@ impl Member {
         }
     }
 
-    /// Returns false if member lists decide about member `id`, and it has or may have another history.
+    /// Returns false if member `id` has or may have another lineage according to the member lists. The lists are overruled
+    /// if the two lineages can be compared directly.
     pub(super) fn may_communicate_with(&self, id: u64) -> bool {
         let detector = &self.data_loss;
         let is_confirmed = self.now_ms >= detector.confirmed_only_until_ms
             || detector.confirmed_members.contains(&id);
-        is_confirmed && !detector.is_ignored(id)
-            || self.check_history_of(id) == HistoryCheck::Conclusive
+        let is_allowed_by_lists = is_confirmed && !detector.is_ignored(id);
+        is_allowed_by_lists || self.check_history_of(id) == HistoryCheck::Conclusive
     }
 
     /// Returns true if this is an initial member that does not know yet whether its cluster existed before.
     fn needs_member_lists(&self) -> bool {
         let detector = &self.data_loss;
         // The only voter elects itself. It rejects unknown members once it has applied its own entry.
-        let is_founding = detector.is_unpublished
-            || self.publish_state != PublishState::Done && self.is_sole_voter();
-        detector.senders.is_some() && !detector.is_new_history && is_founding
+        let is_bootstrapping = detector.is_unpublished
+            || (self.publish_state != PublishState::Done && self.is_sole_voter());
+        detector.senders.is_some() && !detector.is_new_history && is_bootstrapping
     }
 
     /// Returns true if a message may go to raft. Returns false if this initial member must first check the member list
@@ -386,8 +391,10 @@ impl Member {
         self.is_caught_up_leader() && self.applied.index >= self.node.raft.raft_log.committed
     }
 
-    /// Lets a leader judge a list by its state at the list's arrival, before the sender can publish itself here. Returns
-    /// the description of a loss once a later read has shown that this member still led at that time.
+    /// Lets a leader judge a member list by its own state when the list arrives, before the sender can publish itself here.
+    ///
+    /// Without a read, a list that shows a loss is only stored as a suspicion, because this member may have been deposed.
+    /// Returns the description of the loss when the same list is passed again after a read in the same term.
     fn track_suspicion(
         &mut self,
         from: MemberId,
@@ -397,9 +404,10 @@ impl Member {
         let term = self.node.raft.term;
         let earlier = self.data_loss.suspicions.remove(&from.0);
         if is_read_since {
-            let is_proven = |s: &Suspicion| s.term == term && s.members == members;
-            let proven = earlier.filter(|s| self.is_leader() && is_proven(s));
-            return proven.map(|suspicion| suspicion.description);
+            let suspicion = earlier?;
+            let is_proven =
+                self.is_leader() && suspicion.term == term && suspicion.members == members;
+            return is_proven.then_some(suspicion.description);
         }
         if self.has_applied_all()
             && self.data_loss.suspicions.len() < IGNORED_MEMBERS_MAX
@@ -419,43 +427,47 @@ impl Member {
     /// before, or, if `is_read_since`, it has a member that was never added or published here.
     fn check_member_list(&self, members: &[pb::Member], is_read_since: bool) -> MemberListVerdict {
         let cluster = &self.stores.cluster;
-        let own = self.config.member_id.0;
-        let has_run = |m: &pb::Member| m.id == own && m.has_started();
-        if self.data_loss.is_unpublished && members.iter().any(has_run) {
+        let own_id = self.config.member_id.0;
+        let shows_earlier_run = |member: &pb::Member| member.id == own_id && member.has_started();
+        if self.data_loss.is_unpublished && members.iter().any(shows_earlier_run) {
             let what = "reports that this member has run before, but its data is missing";
             return MemberListVerdict::DataLost(what.to_owned());
         }
-        let is_removed = |m: &pb::Member| cluster.is_removed(m.id);
-        let is_behind = !self.data_loss.is_new_history && members.iter().any(is_removed);
-        if !is_read_since || is_behind {
+        let is_removed = |member: &pb::Member| cluster.is_removed(member.id);
+        let is_sender_behind = !self.data_loss.is_new_history && members.iter().any(is_removed);
+        if !is_read_since || is_sender_behind {
             return MemberListVerdict::Consistent;
         }
-        let loss = members.iter().filter(|m| !is_removed(m)).find_map(|m| {
-            let id = MemberId(m.id);
-            match cluster.member(m.id) {
-                None => Some(format!(
+        for listed in members.iter().filter(|member| !is_removed(member)) {
+            let id = MemberId(listed.id);
+            let Some(known) = cluster.member(listed.id) else {
+                return MemberListVerdict::DataLost(format!(
                     "lists member {id}, which is unknown to this member"
-                )),
-                Some(known) if !known.has_started() && m.has_started() => Some(format!(
+                ));
+            };
+            if listed.has_started() && !known.has_started() {
+                return MemberListVerdict::DataLost(format!(
                     "reports that member {id} has run, but this member has no record of it"
-                )),
-                Some(_) => None,
+                ));
             }
-        });
-        loss.map_or(MemberListVerdict::Consistent, MemberListVerdict::DataLost)
+        }
+        MemberListVerdict::Consistent
     }
 
-    /// Returns true if a heartbeat commits an entry of its sender in whose place this log has an uncommitted one of
-    /// another term. Heartbeats commit only what this member has acknowledged. A log that ends in the sender's term has no
-    /// such entry, whatever a damaged append says.
+    /// Returns true if a heartbeat would commit an index at which this log has another entry than the leader's log.
+    ///
+    /// Heartbeats commit only entries that this member has acknowledged, so it must have lost that entry. The leader's entry is
+    /// known from its last append. A log that ends in the leader's term has no such conflict, whatever a damaged append says.
     pub(super) fn commits_other_entry(&self, heartbeat: &Message) -> bool {
         let log = &self.node.raft.raft_log;
-        self.data_loss.leader_entry.is_some_and(|entry| {
-            entry.leader_term == heartbeat.term()
-                && log.last_term() != heartbeat.term()
-                && (log.committed + 1..=heartbeat.commit()).contains(&entry.index)
-                && !log.match_term(entry.index, entry.term)
-        })
+        let Some(entry) = self.data_loss.leader_entry else {
+            return false;
+        };
+        if entry.leader_term != heartbeat.term() || log.last_term() == heartbeat.term() {
+            return false;
+        }
+        let newly_committed = log.committed + 1..=heartbeat.commit();
+        newly_committed.contains(&entry.index) && !log.match_term(entry.index, entry.term)
     }
 
     /// Counts a message that was rejected as `Ahead` or `Conflict` as evidence of lost data, and stops this member once

@@ -7,13 +7,21 @@ use crate::actions::LogEvent;
 use crate::url_similarity::{UrlSimilarity, compare};
 use crate::{ChangeError, ClusterMember, Error, MemberChange};
 
+/// A URL that resembles a URL of another member.
+struct SimilarUrl {
+    url: String,
+    similarity: UrlSimilarity,
+    member_id: u64,
+    member_name: String,
+}
+
 impl Member {
     /// Checks that no other member uses one of the new peer URLs, as far as their texts show. Logs URLs that may be the same.
     ///
     /// # Errors
     /// Returns [`ChangeError::PeerUrlExists`] if another member uses the URL.
     pub(super) fn check_addresses(&mut self, change: &MemberChange) -> Result<(), Error> {
-        let (own, urls) = match change {
+        let (updated_id, urls) = match change {
             MemberChange::Add { peer_urls, .. } => (None, peer_urls),
             // As in etcd, an update of an unknown member must fail because of its id, not because of its URLs.
             MemberChange::Update { id, .. } if self.stores.cluster.member(id.0).is_none() => {
@@ -23,12 +31,15 @@ impl Member {
             MemberChange::Remove { .. } | MemberChange::Promote { .. } => return Ok(()),
         };
         let urls_of = |member: &ClusterMember| member.peer_urls.clone();
-        let Some((similarity, url, id, name)) = self.most_similar_url(own, urls, urls_of) else {
+        let Some(similar) = self.most_similar_url(updated_id, urls, urls_of) else {
             return Ok(());
         };
-        let notice = LogEvent::PeerUrlTaken { url, id, name };
-        self.actions.notices.push(notice);
-        if similarity == UrlSimilarity::Same {
+        self.actions.notices.push(LogEvent::PeerUrlTaken {
+            url: similar.url,
+            id: similar.member_id,
+            name: similar.member_name,
+        });
+        if similar.similarity == UrlSimilarity::Same {
             return Err(Error::Membership(ChangeError::PeerUrlExists));
         }
         Ok(())
@@ -36,52 +47,57 @@ impl Member {
 
     /// Logs another member that has the same name or client URL as this one.
     pub(super) fn log_duplicate_members(&mut self) {
-        let own = self.config.member_id.0;
-        let name = self.config.name.clone();
-        let is_namesake = |m: &&ClusterMember| m.id != own && m.name == name && !name.is_empty();
-        let namesake = self.stores.cluster.members().find(is_namesake);
-        let mut notices: Vec<LogEvent> = namesake
-            .map(|member| LogEvent::NameTaken {
+        let own_id = self.config.member_id.0;
+        let name = &self.config.name;
+        let has_same_name = |member: &&ClusterMember| member.id != own_id && member.name == *name;
+        if !name.is_empty()
+            && let Some(member) = self.stores.cluster.members().find(has_same_name)
+        {
+            self.actions.notices.push(LogEvent::NameTaken {
                 name: name.clone(),
                 id: member.id,
-            })
-            .into_iter()
-            .collect();
+            });
+        }
         let urls_of = |member: &ClusterMember| member.client_urls.clone();
-        let most_similar = self.most_similar_url(Some(own), &self.config.client_urls, urls_of);
-        notices.extend(
-            most_similar.map(|(_, url, id, name)| LogEvent::ClientUrlTaken { url, id, name }),
-        );
-        self.actions.notices.extend(notices);
+        if let Some(similar) =
+            self.most_similar_url(Some(own_id), &self.config.client_urls, urls_of)
+        {
+            self.actions.notices.push(LogEvent::ClientUrlTaken {
+                url: similar.url,
+                id: similar.member_id,
+                name: similar.member_name,
+            });
+        }
     }
 
-    /// Finds the one of `urls` that is most similar to a URL (`urls_of`) of a member other than `excluded_id`.
-    ///
-    /// Returns the similarity, that URL, and the member's id and name; `None` if no URL is similar.
+    /// Finds the one of `urls` that is most similar to a URL (`urls_of`) of a member other than `excluded_id`. Returns the
+    /// last of equally similar ones, or `None` if no URL is similar.
     fn most_similar_url(
         &self,
         excluded_id: Option<u64>,
         urls: &[String],
         urls_of: impl Fn(&ClusterMember) -> Vec<String>,
-    ) -> Option<(UrlSimilarity, String, u64, String)> {
-        let others = self
-            .stores
-            .cluster
-            .members()
-            .filter(|m| Some(m.id) != excluded_id);
-        others
-            .flat_map(|member| {
-                urls_of(member)
-                    .into_iter()
-                    .map(move |known| (member, known))
-            })
-            .flat_map(|(member, known)| {
-                urls.iter().map(move |url| {
-                    let similarity = compare(url, &known);
-                    (similarity, url.clone(), member.id, member.name.clone())
-                })
-            })
-            .filter(|(likeness, ..)| *likeness != UrlSimilarity::None)
-            .max_by_key(|(likeness, ..)| *likeness)
+    ) -> Option<SimilarUrl> {
+        let mut best: Option<SimilarUrl> = None;
+        let members = self.stores.cluster.members();
+        for member in members.filter(|member| Some(member.id) != excluded_id) {
+            for member_url in urls_of(member) {
+                for url in urls {
+                    let similarity = compare(url, &member_url);
+                    let is_best = best
+                        .as_ref()
+                        .is_none_or(|best| similarity >= best.similarity);
+                    if similarity != UrlSimilarity::None && is_best {
+                        best = Some(SimilarUrl {
+                            url: url.clone(),
+                            similarity,
+                            member_id: member.id,
+                            member_name: member.name.clone(),
+                        });
+                    }
+                }
+            }
+        }
+        best
     }
 }

@@ -16,7 +16,7 @@ impl Member {
         let raft = &self.node.raft;
         let is_unwritten = raft.raft_log.persisted < raft.raft_log.last_index();
         // A sole voter that campaigns becomes leader at once. Raft allows this only if its whole log is durable.
-        let must_wait = self.is_installing() || self.is_sole_voter() && is_unwritten;
+        let must_wait = self.is_installing() || (self.is_sole_voter() && is_unwritten);
         if raft.state != StateRole::Leader && must_wait {
             // The timer still advances, so that this member answers vote requests as usual.
             self.node.raft.election_elapsed += 1;
@@ -60,6 +60,7 @@ impl Member {
         }
     }
 
+    /// Stops the member if it has had no leader by `leader_due_ms`. The first leader cancels the deadline.
     pub(super) fn fail_if_leader_overdue(&mut self) {
         if self.node.raft.leader_id != 0 {
             self.leader_due_ms = None;

@@ -86,11 +86,14 @@ impl Member {
     #[doc(hidden)]
     pub fn contact(&self) -> Contact {
         let committed = self.shared_status.leader_committed();
-        match self.is_leader() {
-            true if self.is_sole_voter() => Contact::Alone,
-            true => Contact::Leads(committed),
-            false if self.node.raft.leader_id == INVALID_ID => Contact::None,
-            false => Contact::Follows(committed, self.failover.heard_ms),
+        if self.is_leader() && self.is_sole_voter() {
+            Contact::Alone
+        } else if self.is_leader() {
+            Contact::Leads(committed)
+        } else if self.node.raft.leader_id == INVALID_ID {
+            Contact::None
+        } else {
+            Contact::Follows(committed, self.failover.heard_ms)
         }
     }
 
@@ -103,7 +106,8 @@ impl Member {
         }
     }
 
-    /// Notes a message that may be from the leader, before raft gets it. A leader that is heard again was not gone.
+    /// Records a message of this `term` that may be from the leader, before raft gets it. It ends an early election. If that
+    /// leader was given up, it is not gone after all, so the calls that were forwarded to it are not lost.
     pub(super) fn handle_leader_contact(&mut self, term: u64) {
         if term > self.node.raft.term {
             self.give_up_silent_leader();
@@ -133,20 +137,23 @@ impl Member {
         }
     }
 
-    /// Returns true if raft should get a request for a pre-vote. During an early election, this member steps back for a better
-    /// candidate, and answers a worse one with its own request.
+    /// Returns true if raft should get a pre-vote request. During an early election, only the candidate with the best [`Rank`] is
+    /// supported: this member ends its own campaign for a better one, and answers a worse one with its own request.
     pub(super) fn admit_pre_vote(&mut self, request: &Message) -> bool {
         let rank = (request.log_term, request.index, Reverse(request.from));
-        let own = self.rank();
+        let own_rank = self.rank();
         let term = self.node.raft.term;
         let is_campaigning = self.node.raft.state == StateRole::PreCandidate;
-        let Some(election) = self.early_election().filter(|_| request.term == term + 1) else {
+        let Some(election) = self.early_election() else {
             return true;
         };
-        if Some(rank) < election.rival {
+        if request.term != term + 1 {
+            return true;
+        }
+        if election.rival.is_some_and(|rival| rank < rival) {
             return false;
         }
-        if is_campaigning && rank < own {
+        if is_campaigning && rank < own_rank {
             self.campaign_early();
             return false;
         }
@@ -157,29 +164,37 @@ impl Member {
         true
     }
 
-    /// Returns the time by which a new leader extends all leases, in milliseconds. A former one of etcd that is cut off renews them
-    /// for up to two election timeouts, of which an ordinary election has used one.
+    /// Returns the time by which a new leader extends all leases, in milliseconds.
+    ///
+    /// A deposed etcd leader that is cut off keeps renewing leases for up to two election timeouts. An ordinary election has
+    /// waited for one of them. An early election that did not wait for silence must add the part of it that is left.
     pub(super) fn lease_extension_ms(&self) -> u64 {
-        let early = self.failover.early_election.as_ref();
-        let early = early.filter(|election| !election.follows_silence);
-        let rest_ms = early.map_or(0, |election| election.ends_ms.saturating_sub(self.now_ms));
-        self.config.election_timeout_ms() + rest_ms
+        let skipped_wait_ms = match &self.failover.early_election {
+            Some(election) if !election.follows_silence => {
+                election.ends_ms.saturating_sub(self.now_ms)
+            }
+            _ => 0,
+        };
+        self.config.election_timeout_ms() + skipped_wait_ms
     }
 
     /// Returns false if this leader's connections to a majority are down. The others may then elect another one at once.
     pub(super) fn is_connected_to_quorum(&self) -> bool {
-        let own = self.config.member_id;
-        let voters = || self.stores.cluster.voters();
-        self.active_peers
-            .count_connected_since(own, voters(), u64::MAX)
-            > voters().count() / 2
+        let own_id = self.config.member_id;
+        let cluster = &self.stores.cluster;
+        let connected = self
+            .active_peers
+            .count_connected_since(own_id, cluster.voters(), u64::MAX);
+        connected > cluster.voters().count() / 2
     }
 
     /// Ends the calls that were forwarded to a lost leader, once an entry of a later `term` is applied without them. They are
     /// not repeated, because that leader may have passed them on.
     pub(super) fn fail_lost_calls(&mut self, term: u64) {
-        let lost = self.failover.lost_calls.take_if(|lost| lost.term < term);
-        for id in lost.into_iter().flat_map(|lost| lost.ids) {
+        let Some(lost) = self.failover.lost_calls.take_if(|lost| lost.term < term) else {
+            return;
+        };
+        for id in lost.ids {
             if let Some(waiter) = self.callers.waiters.take(id) {
                 self.finish_own_request_timer(id, true);
                 self.fail_waiter(waiter, Error::TimeoutLeaderFail);
@@ -192,15 +207,18 @@ impl Member {
         let lost = self.failover.lost_calls.get_or_insert_default();
         lost.term = self.node.raft.term;
         lost.ids = self.callers.waiters.unbound_client_ids().collect();
-        for id in self
+        // Requests that are still queued here have not reached that leader.
+        let queued = self
             .pending_proposals
             .ids()
-            .chain(self.stalled_writes.ids())
-        {
+            .chain(self.stalled_writes.ids());
+        for id in queued {
             lost.ids.remove(&id);
         }
     }
 
+    /// Forgets the leader and campaigns at once. `follows_silence` is true if the leader has been silent for an election timeout,
+    /// and false if its process is known to have ended.
     fn begin_early_election(&mut self, follows_silence: bool) {
         let term = self.node.raft.term;
         self.node.raft.become_follower(term, INVALID_ID);
@@ -224,6 +242,7 @@ impl Member {
         }
     }
 
+    /// Returns the early election, unless its term or its time is over.
     fn early_election(&mut self) -> Option<&mut EarlyElection> {
         let term = self.node.raft.term;
         let now_ms = self.now_ms;

@@ -104,7 +104,8 @@ enum Acquaintance {
 }
 
 impl Introductions {
-    /// Returns the state of a peer. Returns `None` for a stranger too many.
+    /// Returns the state of a peer, and creates it if needed. Returns `None` if that would exceed the number of `members` by more
+    /// than [`STRANGERS_MAX`].
     fn peer(&mut self, id: u64, members: usize) -> Option<&mut Peer> {
         let has_room = self.peers.len() < members + STRANGERS_MAX || self.peers.contains_key(&id);
         has_room.then(|| self.peers.entry(id).or_default())
@@ -112,14 +113,20 @@ impl Introductions {
 
     /// Makes a request to a peer due, unless one is under way or was sent in the last `pause_ms`.
     fn ask(&mut self, id: u64, now_ms: u64, pause_ms: u64) {
-        let is_free =
-            |p: &&mut Peer| !p.is_asked && p.asked_ms.is_none_or(|ms| now_ms >= ms + pause_ms);
-        if let Some(peer) = self.peers.get_mut(&id).filter(is_free) {
-            peer.is_asked = true;
-            peer.is_stale = false;
-            peer.asked_ms = Some(now_ms);
-            self.due.push(MemberId(id));
+        let Some(peer) = self.peers.get_mut(&id) else {
+            return;
+        };
+        if peer.is_asked
+            || peer
+                .asked_ms
+                .is_some_and(|asked_ms| now_ms < asked_ms + pause_ms)
+        {
+            return;
         }
+        peer.is_asked = true;
+        peer.is_stale = false;
+        peer.asked_ms = Some(now_ms);
+        self.due.push(MemberId(id));
     }
 }
 
@@ -152,14 +159,13 @@ impl Member {
         std::mem::take(&mut state.is_unstored).then(|| state.history.clone())
     }
 
-    /// Returns what this member tells the others.
+    /// Returns the lineage summary that this member sends to its peers.
     pub fn history_summary(&self) -> LineageSummary {
         let history = self.introductions.as_ref().map(|state| &state.history);
-        let own = self.stores.cluster.member(self.config.member_id.0);
+        let own_member = self.stores.cluster.member(self.config.member_id.0);
+        let peer_url = own_member.and_then(|member| member.peer_urls.first());
         LineageSummary {
-            peer_url: own
-                .and_then(|own| own.peer_urls.first().cloned())
-                .unwrap_or_default(),
+            peer_url: peer_url.cloned().unwrap_or_default(),
             cluster_id: self.config.cluster_id.0,
             member_id: self.config.member_id.0,
             history: history.cloned().unwrap_or_default(),
@@ -173,13 +179,14 @@ impl Member {
         }
     }
 
-    /// Takes the result of a request to a peer of [`super::Output::introductions`].
+    /// Handles the result of a request for the lineage summary of a peer in [`super::Output::introductions`].
     pub fn handle_introduction(&mut self, id: MemberId, introduction: Introduction) {
         let state = self.introductions.as_mut();
         let Some(peer) = state.and_then(|state| state.peers.get_mut(&id.0)) else {
             return;
         };
         peer.is_asked = false;
+        // A valid summary resets this in `handle_history_summary`.
         peer.is_down = !matches!(introduction, Introduction::Untold);
         match introduction {
             // The address may lead to another member by now.
@@ -194,21 +201,24 @@ impl Member {
         }
     }
 
-    /// Takes the lineage summary of a peer, from its request or its response.
+    /// Handles the lineage summary of a peer, from its request or its response. Completes this member's lineage from it, and
+    /// decides whether raft may exchange messages with the peer.
     pub fn handle_history_summary(&mut self, summary: &LineageSummary) {
         let id = summary.member_id;
         let now_ms = self.now_ms;
         let raft = &self.node.raft;
-        let members = self.stores.cluster.members().count();
-        let is_blank = self.is_blank();
-        let counts = !self.stores.cluster.is_removed(id);
-        let may_yield = self.may_be_outvoted_by(summary);
-        let Some(state) = self.introductions.as_mut().filter(|_| counts) else {
-            return;
-        };
-        if summary.cluster_id != self.config.cluster_id.0 || id == raft.id {
+        let is_other_cluster = summary.cluster_id != self.config.cluster_id.0;
+        if is_other_cluster || id == raft.id || self.stores.cluster.is_removed(id) {
             return;
         }
+        let members = self.stores.cluster.members().count();
+        // A peer without client data never outvotes a member that has some.
+        let may_replace_data = self.is_blank() || !summary.history.is_blank;
+        let may_outvote =
+            summary.has_leader && may_replace_data && self.may_be_outvoted_by(summary);
+        let Some(state) = &mut self.introductions else {
+            return;
+        };
         if !summary.is_running {
             return self.note_starting_peer(summary);
         }
@@ -225,11 +235,11 @@ impl Member {
             return;
         };
         peer.description = description.unwrap_or_default();
-        let before = peer.acquaintance;
-        let is_led = summary.has_leader && (is_blank || !summary.history.is_blank) && may_yield;
-        let led_since_ms = match before {
-            Acquaintance::Foreign(since_ms) => since_ms,
-            _ => None,
+        let was_foreign = matches!(peer.acquaintance, Acquaintance::Foreign(_));
+        let led_since_ms = match peer.acquaintance {
+            _ if !may_outvote => None,
+            Acquaintance::Foreign(Some(since_ms)) => Some(since_ms),
+            _ => Some(now_ms),
         };
         peer.waiting_since_ms = None;
         peer.is_down = false;
@@ -239,15 +249,11 @@ impl Member {
         peer.acquaintance = match is_in_line {
             Some(true) => Acquaintance::InLine,
             None => Acquaintance::Unproven,
-            Some(false) => Acquaintance::Foreign(is_led.then(|| led_since_ms.unwrap_or(now_ms))),
+            Some(false) => Acquaintance::Foreign(led_since_ms),
         };
-        if let Acquaintance::Foreign(led_since_ms) = peer.acquaintance {
-            let is_outvoted = led_since_ms.is_some_and(|ms| now_ms >= ms + OUTVOTED_MS);
-            self.meet_other_history(
-                summary,
-                is_outvoted,
-                !matches!(before, Acquaintance::Foreign(_)),
-            );
+        if is_in_line == Some(false) {
+            let is_outvoted = led_since_ms.is_some_and(|since_ms| now_ms >= since_ms + OUTVOTED_MS);
+            self.meet_other_history(summary, is_outvoted, !was_foreign);
         } else if self.is_leader() {
             // The peer may have just started. It cannot serve before it knows the leader.
             self.node.ping();
@@ -265,6 +271,8 @@ impl Member {
         raft.leader_id != 0 && (raft.promotable() || is_heard)
     }
 
+    /// Handles a peer with another lineage: reports it the first time (`is_first`), and stops this member if it must yield. It must
+    /// if it `is_outvoted`, or if only the peer has client data.
     fn meet_other_history(&mut self, summary: &LineageSummary, is_outvoted: bool, is_first: bool) {
         let id = MemberId(summary.member_id);
         if is_first {
@@ -277,9 +285,8 @@ impl Member {
         if self.has_failed() {
             return;
         }
-        if is_outvoted
-            || self.is_blank() && !summary.history.is_blank && self.may_be_stopped_by(id.0)
-        {
+        let only_peer_has_data = self.is_blank() && !summary.history.is_blank;
+        if is_outvoted || (only_peer_has_data && self.may_be_stopped_by(id.0)) {
             let why = format!("member {id} holds another history than this one");
             self.fail_member(FailureKind::OtherHistory, why);
         }
@@ -287,12 +294,14 @@ impl Member {
 
     /// Returns true if neither the state nor the log has anything that a client has written.
     fn is_blank(&self) -> bool {
-        let history = self.introductions.as_ref().map(|state| &state.history);
-        let mut later = self
+        let Some(state) = &self.introductions else {
+            return false;
+        };
+        let mut unapplied = self
             .node
             .store()
             .entries_between(self.applied.index, u64::MAX);
-        history.is_some_and(|h| h.is_blank) && later.all(|entry| Step::from(entry).is_blank())
+        state.history.is_blank && unapplied.all(|entry| Step::from(entry).is_blank())
     }
 
     /// Returns true if raft may exchange messages with a peer.
@@ -309,36 +318,41 @@ impl Member {
         let now_ms = self.now_ms;
         if self.is_introduced(from) {
             let is_vote = matches!(message.r#type(), MsgPreVoteResp | MsgVoteResp);
-            return !is_vote || message.reject() || !self.lacks_committed_entries();
+            let grants_vote = is_vote && !message.reject();
+            // This member must not be elected without the committed entries.
+            return !(grants_vote && self.lacks_committed_entries());
         }
         let members = self.stores.cluster.members().count();
-        if let Some(state) = &mut self.introductions
-            && let Some(peer) = state.peer(from, members)
-        {
-            let is_foreign = matches!(peer.acquaintance, Acquaintance::Foreign(_));
-            let pause_ms = match is_foreign {
-                true => self.config.election_timeout_ms(),
-                false => self.config.tick_ms,
-            };
-            state.ask(from, now_ms, pause_ms);
-            // Nobody repeats a client's write, and it is not part of any history yet.
-            return !is_foreign && message.r#type() == MsgProp && self.leads_in(message.term());
+        let Some(state) = &mut self.introductions else {
+            return false;
+        };
+        let Some(peer) = state.peer(from, members) else {
+            return false;
+        };
+        if matches!(peer.acquaintance, Acquaintance::Foreign(_)) {
+            state.ask(from, now_ms, self.config.election_timeout_ms());
+            return false;
         }
-        false
+        state.ask(from, now_ms, self.config.tick_ms);
+        // A forwarded write passes, because nobody would repeat it, and it is not part of any lineage yet.
+        message.r#type() == MsgProp && self.leads_in(message.term())
     }
 
     /// Returns true if a voter has committed entries that this log lacks. Only voters that have lost them, or have another history, would
     /// elect this member.
     fn lacks_committed_entries(&self) -> bool {
-        let last = self.node.raft.raft_log.last_index();
-        let voters = self.stores.cluster.voters();
-        let mut peers = voters
-            .filter(|m| self.may_communicate_with(m.id))
-            .filter_map(|m| self.introductions.as_ref()?.peers.get(&m.id));
-        peers.any(|peer| peer.is_admitted() && peer.commit_index > last)
+        let Some(state) = &self.introductions else {
+            return false;
+        };
+        let last_index = self.node.raft.raft_log.last_index();
+        let is_ahead = |peer: &Peer| peer.is_admitted() && peer.commit_index > last_index;
+        self.stores.cluster.voters().any(|voter| {
+            self.may_communicate_with(voter.id) && state.peers.get(&voter.id).is_some_and(is_ahead)
+        })
     }
 
-    /// Makes the requests due that wait for a connection or for a pause, and admits the peers that cannot be asked.
+    /// Requests a lineage summary from each peer that needs one: at once if its connection has changed, and otherwise once per
+    /// election timeout. Admits peers that stay connected without responding.
     pub(super) fn ask_peers(&mut self) {
         let cluster = &self.stores.cluster;
         let raft = &self.node.raft;
@@ -350,36 +364,44 @@ impl Member {
         for member in cluster.members().filter(|m| m.id != raft.id) {
             state.peers.entry(member.id).or_default();
         }
-        let needs_leader = state.history.is_untracked() && state.history.term == raft.term;
-        let mut wanted = Vec::new();
-        for (id, peer) in &mut state.peers {
-            let link_ms = self.active_peers.0.get(&MemberId(*id)).copied();
-            let is_new_link = std::mem::replace(&mut peer.link_ms, link_ms) != link_ms;
-            if is_new_link && link_ms.is_none() {
+        // An untracked lineage can be replaced with that of the leader of its term.
+        let needs_leader_summary = state.history.is_untracked() && state.history.term == raft.term;
+        let mut requests = Vec::new();
+        for (&id, peer) in &mut state.peers {
+            let link_ms = self.active_peers.0.get(&MemberId(id)).copied();
+            let has_link_changed = peer.link_ms != link_ms;
+            peer.link_ms = link_ms;
+            if has_link_changed && link_ms.is_none() {
                 peer.commit_index = 0;
             }
-            // A member that joins has no links before it knows the members, which only the messages of an introduced peer tell it.
-            let is_reachable =
-                link_ms.is_some() || peer.asked_ms.is_none() || cluster.member(raft.id).is_none();
-            let is_wanted = match peer.acquaintance {
+            // A joining member has no connections until it knows the members, and it learns them only from an introduced peer.
+            let is_joining = cluster.member(raft.id).is_none();
+            let may_respond = link_ms.is_some() || peer.asked_ms.is_none() || is_joining;
+            let must_ask = match peer.acquaintance {
                 Acquaintance::Unmet => {
-                    peer.wait(now_ms, is_new_link);
+                    peer.wait(now_ms, has_link_changed);
                     true
                 }
                 Acquaintance::Foreign(_) => true,
-                _ if self.data_loss.is_ignored(*id) => true,
-                _ if peer.is_admitted() && needs_leader && *id == raft.leader_id => is_reachable,
+                _ if self.data_loss.is_ignored(id) => true,
+                _ if peer.is_admitted() && needs_leader_summary && id == raft.leader_id => {
+                    may_respond
+                }
                 Acquaintance::InLine | Acquaintance::Unproven | Acquaintance::Untold => {
-                    peer.is_stale |= is_new_link;
-                    peer.is_stale && is_reachable
+                    peer.is_stale |= has_link_changed;
+                    peer.is_stale && may_respond
                 }
             };
-            if is_wanted {
-                wanted.push((*id, is_new_link));
+            if must_ask {
+                let pause_ms = if has_link_changed {
+                    0
+                } else {
+                    self.config.election_timeout_ms()
+                };
+                requests.push((id, pause_ms));
             }
         }
-        for (id, is_new_link) in wanted {
-            let pause_ms = u64::from(!is_new_link) * self.config.election_timeout_ms();
+        for (id, pause_ms) in requests {
             state.ask(id, now_ms, pause_ms);
         }
         self.report_ignored_peers();
@@ -395,12 +417,13 @@ impl Member {
             unix_ms: self.config.start_unix_ms + (self.now_ms - self.started_ms),
         };
         state.is_unstored |= entry.term > state.history.term;
-        if state.history.record(entry.into(), now) {
+        let begins_branch = state.history.record(entry.into(), now);
+        if begins_branch {
             self.renew_introductions();
         }
     }
 
-    /// Moves the history on to an installed snapshot. One from a leader that may have another history ends all that was known.
+    /// Advances the lineage to an installed snapshot. Forgets its branches first, unless the leader is known to share them.
     pub(super) fn skip_history(&mut self) {
         if let Some(state) = &mut self.introductions {
             let leader = state.peers.get(&self.node.raft.leader_id);
@@ -415,15 +438,19 @@ impl Member {
     /// Asks all peers again after a new branch. Meanwhile only the leader and those that have its entries stay introduced.
     fn renew_introductions(&mut self) {
         let raft = &self.node.raft;
-        let leads = self.is_leader();
+        let is_leader = self.is_leader();
         let Some(state) = &mut self.introductions else {
             return;
         };
         state.is_unstored = true;
         for (id, peer) in &mut state.peers {
             if peer.is_admitted() {
-                let follows = leads && raft.prs().get(*id).is_some_and(|p| p.matched > 0);
-                if !follows && *id != raft.leader_id {
+                let has_entries = raft
+                    .prs()
+                    .get(*id)
+                    .is_some_and(|progress| progress.matched > 0);
+                let shares_log = *id == raft.leader_id || (is_leader && has_entries);
+                if !shares_log {
                     peer.acquaintance = Acquaintance::Unmet;
                 }
                 peer.is_stale = true;
@@ -449,14 +476,15 @@ impl Peer {
         }
     }
 
-    /// Counts the time for which a peer is connected without being introduced, and admits it at its end.
-    fn wait(&mut self, now_ms: u64, is_new_link: bool) {
-        if is_new_link || self.waiting_since_ms.is_none() {
-            self.waiting_since_ms = self.link_ms.map(|_| now_ms);
+    /// Tracks how long a peer has been connected without being introduced. After [`PATIENCE_MS`], it is treated like a peer
+    /// that sends no lineage summary, so its messages pass.
+    fn wait(&mut self, now_ms: u64, has_link_changed: bool) {
+        if has_link_changed || self.waiting_since_ms.is_none() {
+            let is_connected = self.link_ms.is_some();
+            self.waiting_since_ms = is_connected.then_some(now_ms);
         }
-        if self
-            .waiting_since_ms
-            .is_some_and(|ms| now_ms >= ms + PATIENCE_MS)
+        if let Some(since_ms) = self.waiting_since_ms
+            && now_ms >= since_ms + PATIENCE_MS
         {
             self.acquaintance = Acquaintance::Untold;
             self.is_stale = true;

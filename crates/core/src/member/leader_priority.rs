@@ -57,56 +57,60 @@ impl Member {
         if self.now_ms < self.priorities.next_check_ms || self.is_leadership_moving() {
             return;
         }
-        let committed = self.node.raft.raft_log.committed;
-        let index = std::mem::replace(&mut self.priorities.next_check_index, committed);
+        // A healthy member has the entries that were committed at the previous check.
+        let required_index = self.priorities.next_check_index;
+        self.priorities.next_check_index = self.node.raft.raft_log.committed;
         self.priorities.next_check_ms = self.now_ms + self.config.election_timeout_ms();
         if self.is_leader() {
-            self.track_health(index);
+            self.track_health(required_index);
             self.hand_over_to_preferred();
-        } else if self.applied.index >= index && self.should_ask_to_lead() {
-            self.delay_next_transfer();
-            let from = self.config.member_id.0;
-            let to = self.node.raft.leader_id;
-            let mut request = Message {
-                from,
-                to,
-                term: self.node.raft.term,
-                ..Message::default()
-            };
-            request.set_msg_type(MessageType::MsgTransferLeader);
-            self.node.raft.msgs.push(request);
-            self.actions
-                .notices
-                .push(LogEvent::PreferredLeader { to: from });
+        } else if self.applied.index >= required_index && self.should_ask_to_lead() {
+            self.ask_to_lead();
         }
     }
 
-    /// Keeps the preferred voters that are connected, are fit to lead, and have the entry at `index`.
-    fn track_health(&mut self, index: u64) {
-        let progress = self.node.raft.prs();
-        let is_healthy = |id: &MemberId| {
-            self.priority_of(*id) > self.priorities.own
-                && self.active_peers.is_active(*id)
-                && self.is_fit_to_lead(*id)
-                && progress.get(id.0).is_some_and(|p| p.matched >= index)
+    /// Asks the leader to transfer leadership to this member.
+    fn ask_to_lead(&mut self) {
+        self.delay_next_transfer();
+        let own_id = self.config.member_id.0;
+        let mut request = Message {
+            from: own_id,
+            to: self.node.raft.leader_id,
+            term: self.node.raft.term,
+            ..Message::default()
         };
-        let since = |id| {
-            (
-                id,
-                *self
-                    .priorities
-                    .healthy_since_ms
-                    .get(&id)
-                    .unwrap_or(&self.now_ms),
-            )
-        };
-        let voters = self.stores.cluster.voters().map(|m| MemberId(m.id));
-        self.priorities.healthy_since_ms = voters.filter(is_healthy).map(since).collect();
+        request.set_msg_type(MessageType::MsgTransferLeader);
+        self.node.raft.msgs.push(request);
+        self.actions
+            .notices
+            .push(LogEvent::PreferredLeader { to: own_id });
     }
 
+    /// Records since when each voter with a higher priority has been healthy: connected, fit to lead, and with the entry at
+    /// `index`. Forgets the others.
+    fn track_health(&mut self, index: u64) {
+        let mut healthy_since_ms = BTreeMap::new();
+        for voter in self.stores.cluster.voters() {
+            let id = MemberId(voter.id);
+            let progress = self.node.raft.prs().get(voter.id);
+            let is_healthy = self.priority_of(id) > self.priorities.own
+                && self.active_peers.is_active(id)
+                && self.is_fit_to_lead(id)
+                && progress.is_some_and(|progress| progress.matched >= index);
+            if is_healthy {
+                let since_ms = self.priorities.healthy_since_ms.get(&id).copied();
+                healthy_since_ms.insert(id, since_ms.unwrap_or(self.now_ms));
+            }
+        }
+        self.priorities.healthy_since_ms = healthy_since_ms;
+    }
+
+    /// Transfers leadership to the healthy voter with the highest priority, once it has been healthy long enough. Among equal
+    /// priorities, the one that has been healthy longest wins.
     fn hand_over_to_preferred(&mut self) {
-        let best = self.priorities.healthy_since_ms.iter();
-        let best = best.max_by_key(|(id, since_ms)| (self.priority_of(**id), Reverse(**since_ms)));
+        let healthy = self.priorities.healthy_since_ms.iter();
+        let best =
+            healthy.max_by_key(|&(&id, &since_ms)| (self.priority_of(id), Reverse(since_ms)));
         let Some((&to, &since_ms)) = best else {
             return;
         };
@@ -119,30 +123,43 @@ impl Member {
         }
     }
 
-    /// Returns true if leadership came here by hand or away from a fault, since when the giver and `to` have kept running.
+    /// Returns true if a recent transfer to this member must not be undone by a transfer to `to`.
+    ///
+    /// A transfer from a member with at least this one's priority was requested by an operator, or caused by a fault. It is
+    /// respected while both that member and `to` have stayed connected.
     fn is_suspended_for(&self, to: MemberId) -> bool {
-        self.recent_transfer().is_some_and(|(from, at_ms)| {
-            let has_stayed = |id| self.active_peers.is_connected_since(id, at_ms);
-            self.priority_of(from) >= self.priorities.own && has_stayed(from) && has_stayed(to)
-        })
+        let Some((from, at_ms)) = self.recent_transfer() else {
+            return false;
+        };
+        self.priority_of(from) >= self.priorities.own
+            && self.active_peers.is_connected_since(from, at_ms)
+            && self.active_peers.is_connected_since(to, at_ms)
     }
 
+    /// Returns true if this follower should ask for leadership. That is needed only if the leader reports no priority, such as
+    /// an etcd member, because other leaders hand over by themselves.
     fn should_ask_to_lead(&self) -> bool {
-        let own = self.config.member_id;
         let leader = MemberId(self.node.raft.leader_id);
-        let mut voters = self.stores.cluster.voters().map(|m| MemberId(m.id));
+        if self.priorities.own <= 0 || self.priorities.others.contains_key(&leader) {
+            return false;
+        }
+        if !self.node.raft.promotable() || self.is_installing() || self.is_unfit_to_lead() {
+            return false;
+        }
+        // Such a leader does not report which members it reaches, so this member must reach all of them.
+        if !self.shared_status.condition().unreached.is_empty() {
+            return false;
+        }
+        if !self.is_due(leader, self.leadership.leader_since_ms()) {
+            return false;
+        }
+        let gave_up_leadership = self
+            .recent_transfer()
+            .is_some_and(|(from, _)| from == self.config.member_id);
         let is_better =
             |id| self.priority_of(id) > self.priorities.own && self.active_peers.is_active(id);
-        self.priorities.own > 0
-            && !self.priorities.others.contains_key(&leader)
-            && self.node.raft.promotable()
-            && !self.is_installing()
-            && !self.is_unfit_to_lead()
-            // Such a leader does not tell whom it reaches.
-            && self.shared_status.condition().unreached.is_empty()
-            && self.is_due(leader, self.leadership.leader_since_ms())
-            && self.recent_transfer().is_none_or(|(from, _)| from != own)
-            && !voters.any(is_better)
+        let mut voters = self.stores.cluster.voters().map(|voter| MemberId(voter.id));
+        !gave_up_leadership && !voters.any(is_better)
     }
 
     /// Returns true if a transfer may begin, and both `since_ms` and the connection to `peer` are old enough.

@@ -103,16 +103,16 @@ impl Member {
         if !self.is_leader() {
             return None;
         }
-        let own = self.config.member_id.0;
-        let others = || {
-            let voters = self.stores.cluster.voters();
-            voters.filter(|m| m.id != own).map(|m| MemberId(m.id))
+        let own_id = self.config.member_id;
+        let other_voters = || {
+            let ids = self.stores.cluster.voters().map(|voter| MemberId(voter.id));
+            ids.filter(|id| *id != own_id)
         };
-        let fit = others().filter(|id| self.is_fit_to_lead(*id));
+        let fit_voters = other_voters().filter(|id| self.is_fit_to_lead(*id));
         let peers = &self.active_peers;
         let target = peers
-            .longest_connected(fit)
-            .or_else(|| peers.longest_connected(others()))?;
+            .longest_connected(fit_voters)
+            .or_else(|| peers.longest_connected(other_voters()))?;
         self.node.transfer_leader(target.0);
         self.process_ready();
         Some(target)
@@ -160,16 +160,23 @@ impl Member {
     /// Returns the other voter that is best suited as the next leader: recently active ones go first, then those that
     /// reach the others, then fit ones, then the longest log. Returns `None` if there is no other voter.
     pub(super) fn best_transferee(&self) -> Option<u64> {
-        let own = self.config.member_id.0;
-        let prs = self.node.raft.prs();
-        prs.iter()
-            .filter(|(id, _)| **id != own && prs.conf().voters().contains(**id))
-            .max_by_key(|(id, p)| {
-                let id = MemberId(**id);
-                let fitness = (self.reaches_the_others(id), self.is_fit_to_lead(id));
-                (p.recent_active, fitness, p.matched, std::cmp::Reverse(id))
-            })
-            .map(|(id, _)| *id)
+        let own_id = self.config.member_id.0;
+        let tracker = self.node.raft.prs();
+        let voters = tracker.conf().voters();
+        let candidates = tracker
+            .iter()
+            .filter(|&(&id, _)| id != own_id && voters.contains(id));
+        let (best, _) = candidates.max_by_key(|&(&id, progress)| {
+            let id = MemberId(id);
+            (
+                progress.recent_active,
+                self.reaches_the_others(id),
+                self.is_fit_to_lead(id),
+                progress.matched,
+                std::cmp::Reverse(id),
+            )
+        })?;
+        Some(*best)
     }
 }
 

@@ -188,10 +188,11 @@ impl Member {
         let time = lessor.time_to_live(id, self.now_ms);
         let (remaining_s, granted_s) = match time {
             None => (-1, 0),
+            // Leases do not expire on a shadow, which gets their revocations from its source.
             Some(time) if self.shared_status.is_shadow() => (time.granted_s, time.granted_s),
             Some(time) => (time.remaining_s, time.granted_s),
         };
-        let snapshot = keys.then(|| lessor.key_snapshot(id)).flatten();
+        let snapshot = if keys { lessor.key_snapshot(id) } else { None };
         self.reply_with_keys(token, snapshot, move |keys| SubmitResult::LeaseTimeToLive {
             remaining_s,
             granted_s,
@@ -222,13 +223,16 @@ impl Member {
         }
         let backlog = &mut self.callers.renewals.revoke_backlog;
         let delay_ms = backlog.map_or(0, |backlog| backlog.delay_ms);
-        let max = revoke_batch_len(delay_ms).min(self.config.bounds.revokes);
+        // The later the revocations are, the larger is the batch.
+        let batch_len = revoke_batch_len(delay_ms).min(self.config.bounds.revokes);
         let lessor = &mut self.stores.lessor;
-        let expired = lessor.expired(self.now_ms, max);
+        let expired = lessor.expired(self.now_ms, batch_len);
         let delay_ms = self.now_ms.saturating_sub(lessor.expired_until_ms());
-        let index = self.node.raft.raft_log.last_index() + (entries.len() + expired.len()) as u64;
-        *backlog =
-            (expired.len() == max || delay_ms > 0).then_some(RevokeBacklog { index, delay_ms });
+        let may_have_more = expired.len() == batch_len || delay_ms > 0;
+        // The next batch follows when the last entry of this one is applied.
+        let new_entries = (entries.len() + expired.len()) as u64;
+        let index = self.node.raft.raft_log.last_index() + new_entries;
+        *backlog = may_have_more.then_some(RevokeBacklog { index, delay_ms });
         if expired.is_empty() {
             return;
         }

@@ -215,26 +215,30 @@ impl Member {
         self.outgoing_snapshots.first_index().unwrap_or(u64::MAX)
     }
 
-    /// Lowers `point`, so that followers which are receiving entries find their next ones, within `catchup_entries` and
-    /// `held_bytes`. Under large writes, the entries on their way to a follower may exceed what is kept for an absent one.
+    /// Lowers the compaction index `point` to the last entry of the slowest follower that is replicating, within the limits
+    /// `catchup_entries` and `held_bytes`. Under large writes, more may be in flight to a follower than is kept for an absent one.
     fn spare_replicating_followers(&self, point: u64) -> u64 {
-        let followers = self.node.raft.prs().iter();
-        let slowest = followers
-            .filter(|(id, progress)| {
-                **id != self.config.member_id.0 && progress.state == ProgressState::Replicate
-            })
-            .map(|(_, progress)| progress.matched)
-            .min();
-        let Some(matched) = slowest.filter(|matched| self.is_leader() && *matched < point) else {
+        if !self.is_leader() {
+            return point;
+        }
+        let replicating = self.node.raft.prs().iter().filter(|(id, progress)| {
+            **id != self.config.member_id.0 && progress.state == ProgressState::Replicate
+        });
+        let slowest = replicating.map(|(_, progress)| progress.matched).min();
+        let Some(matched) = slowest.filter(|matched| *matched < point) else {
             return point;
         };
-        let entries = self.config.catchup_entries;
-        let bytes = self.config.bounds.held_bytes;
-        let log = self.node.store();
+        let entries_max = self.config.catchup_entries;
+        let bytes_max = self.config.bounds.held_bytes;
+        let lowest_point =
+            self.node
+                .store()
+                .compact_point(self.applied.index, entries_max, bytes_max);
         // A follower that is beyond these limits needs a snapshot anyway.
-        match log.compact_point(self.applied.index, entries, bytes) <= matched {
-            true => matched,
-            false => point,
+        if matched >= lowest_point {
+            matched
+        } else {
+            point
         }
     }
 
@@ -245,10 +249,10 @@ impl Member {
         if self.is_single_member() {
             return bounds.alone_bytes;
         }
-        let database = self.stores.backend.sizes().in_use_bytes;
-        let database = usize::try_from(database).unwrap_or(usize::MAX);
-        let most = bounds.held_bytes / CATCHUP_DIVISOR;
-        database.min(most).max(bounds.catchup_bytes)
+        let database_bytes = self.stores.backend.sizes().in_use_bytes;
+        let database_bytes = usize::try_from(database_bytes).unwrap_or(usize::MAX);
+        let bytes_max = bounds.held_bytes / CATCHUP_DIVISOR;
+        database_bytes.min(bytes_max).max(bounds.catchup_bytes)
     }
 }
 

@@ -95,11 +95,16 @@ impl Member {
     /// Applies the entry of a finished job, and the entries that have waited for it.
     #[doc(hidden)]
     pub fn handle_long_write(&mut self, mut result: LongWriteResult) {
-        let Some(turn_work) = self.long_writes.turn_work.filter(|_| !self.has_failed()) else {
+        let Some(turn_work) = self.long_writes.turn_work else {
             return;
         };
+        if self.has_failed() {
+            return;
+        }
         let writes = &mut self.long_writes;
-        if result.detach_some(&mut self.stores.lessor, turn_work) {
+        let has_more_to_detach = result.detach_some(&mut self.stores.lessor, turn_work);
+        if has_more_to_detach {
+            // The same result comes back in the next turn.
             writes.job = Some(LongWriteJob::pause(result));
             return;
         }
@@ -121,10 +126,14 @@ impl Member {
     pub(super) fn start_long_write(&mut self, write: LongWrite, needed_file: bool) {
         let entry = &self.backlog[0];
         let writes = &mut self.long_writes;
-        let read_ahead = writes
-            .turn_work
-            .filter(|_| needed_file && entry.index > writes.read_ahead_index)
-            .map(|work| ReadAhead::new(self.backlog.range(1..), self.config.member_id, work));
+        let wants_read_ahead = needed_file && entry.index > writes.read_ahead_index;
+        let read_ahead = match writes.turn_work {
+            Some(work) if wants_read_ahead => {
+                let next_entries = self.backlog.range(1..);
+                Some(ReadAhead::new(next_entries, self.config.member_id, work))
+            }
+            _ => None,
+        };
         writes.job = Some(write.into_job(&self.stores, entry, read_ahead));
         writes.state = State::Writing;
     }

@@ -55,6 +55,7 @@ impl Member {
         let waiter = Waiter::Change {
             token,
             id,
+            // An update is never proposed again, because a second one would not be rejected.
             data: (!is_update).then(|| data.clone()),
         };
         self.callers
@@ -66,14 +67,17 @@ impl Member {
     /// Returns true if a change adds one learner too many. It must then stay out of the log, because members of etcd with
     /// a higher limit would accept it. Returns false while an unapplied change may make room: applying decides then.
     fn exceeds_learner_limit(&self, change: &ConfChange) -> bool {
-        let may_change = || {
-            let log = &self.node.raft.raft_log;
-            let context = GetEntriesContext::empty(false);
-            let unapplied = log.entries(self.applied.index + 1, None, context);
-            let is_change = |entry: &Entry| entry.get_entry_type() != EntryType::EntryNormal;
-            unapplied.map_or(true, |entries| entries.iter().any(is_change))
+        if self.stores.cluster.validate(change) != Err(ChangeError::TooManyLearners) {
+            return false;
+        }
+        let log = &self.node.raft.raft_log;
+        let context = GetEntriesContext::empty(false);
+        let Ok(unapplied) = log.entries(self.applied.index + 1, None, context) else {
+            return false;
         };
-        self.stores.cluster.validate(change) == Err(ChangeError::TooManyLearners) && !may_change()
+        unapplied
+            .iter()
+            .all(|entry| entry.get_entry_type() == EntryType::EntryNormal)
     }
 
     /// Runs the strict reconfiguration check if it is enabled, and logs a rejection. `unix_s` is the time from which
@@ -98,18 +102,18 @@ impl Member {
 
     /// Checks that a learner has at least nine tenths of the leader's log. Source: etcd v3.7.1 server.go isLearnerReady.
     fn check_learner_ready(&mut self, id: MemberId) -> Result<(), Error> {
-        let prs = self.node.raft.prs();
-        let matched = |id: MemberId| prs.get(id.0).map(|p| p.matched);
-        let learner = matched(id).ok_or(Error::Membership(ChangeError::IdNotFound))?;
-        let leader = matched(self.config.member_id).unwrap_or(0);
-        if learner.saturating_mul(10) < leader.saturating_mul(9) {
-            let matched = learner;
-            let notice = LogEvent::LearnerBehind { matched, leader };
-            self.actions.notices.push(notice);
-            Err(Error::LearnerNotReady)
-        } else {
-            Ok(())
+        let tracker = self.node.raft.prs();
+        let matched_of = |id: MemberId| tracker.get(id.0).map(|progress| progress.matched);
+        let learner_index = matched_of(id).ok_or(Error::Membership(ChangeError::IdNotFound))?;
+        let leader_index = matched_of(self.config.member_id).unwrap_or(0);
+        if learner_index.saturating_mul(10) < leader_index.saturating_mul(9) {
+            self.actions.notices.push(LogEvent::LearnerBehind {
+                matched: learner_index,
+                leader: leader_index,
+            });
+            return Err(Error::LearnerNotReady);
         }
+        Ok(())
     }
 
     /// Appends entries with configuration changes to this leader's log, and sends them. A change becomes an empty entry

@@ -8,7 +8,7 @@ use super::Member;
 use super::reads::restore_request_id;
 use crate::raft_conversion::message_from_raft;
 
-/// Term, index and commit index of a follower's last acknowledgement of entries.
+/// Term, index and commit index of a follower's last acknowledgement of entries; `None` after a rejection.
 #[derive(Debug, Default)]
 pub(super) struct LastAcknowledgement(Option<(u64, u64, u64)>);
 
@@ -17,12 +17,17 @@ impl LastAcknowledgement {
     ///
     /// If the earlier response was lost, the leader appends again after a heartbeat. That commits nothing, so it gets its response.
     fn is_repeated_by(&mut self, response: &Message) -> bool {
-        let next = (response.term, response.index, response.commit);
-        let last = std::mem::replace(&mut self.0, (!response.reject).then_some(next));
-        !response.reject
-            && last.is_some_and(|(term, index, commit)| {
-                (term, index) == (next.0, next.1) && commit < next.2
-            })
+        if response.reject {
+            self.0 = None;
+            return false;
+        }
+        let previous = self
+            .0
+            .replace((response.term, response.index, response.commit));
+        let Some((term, index, commit)) = previous else {
+            return false;
+        };
+        term == response.term && index == response.index && commit < response.commit
     }
 }
 

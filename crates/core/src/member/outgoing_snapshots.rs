@@ -78,7 +78,10 @@ impl OutgoingSnapshots {
     /// snapshot and up to `compact_index`.
     fn expire(&mut self, followers: &ProgressTracker, compact_index: u64, now_ms: u64) {
         self.sending.retain(|id, snapshot| {
-            let matched = followers.get(*id).map_or(u64::MAX, |p| p.matched);
+            // A follower that was removed needs no entries.
+            let matched = followers
+                .get(*id)
+                .map_or(u64::MAX, |progress| progress.matched);
             let is_behind = matched < snapshot.index.max(compact_index);
             snapshot.index = snapshot.index.max(matched);
             is_behind && now_ms < snapshot.ends_ms
@@ -97,9 +100,9 @@ impl Member {
     pub(super) fn send_snapshot(&mut self, mut message: Message, waits: bool) {
         let to = message.to;
         let index = message.get_snapshot().get_metadata().index;
-        let is_now = index == self.stores.backend.applied().index;
+        let is_current = index == self.stores.backend.applied().index;
         match self.stores.backend.read() {
-            Ok(state) if is_now && !waits => {
+            Ok(state) if is_current && !waits => {
                 self.outgoing_snapshots.add(to, index, self.now_ms);
                 let cluster = &self.stores.cluster;
                 let data = snapshot_data(cluster.members(), cluster.removed(), cluster.version());

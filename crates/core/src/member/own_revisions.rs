@@ -90,39 +90,44 @@ impl Member {
 
     /// Returns the revisions of this member's requests since the last call, and the ones that it has skipped.
     pub(super) fn take_own_revisions(&mut self) -> (Vec<OwnRevision>, Option<SkippedRevisions>) {
-        use std::mem::take;
-        let own = self.own_revisions.as_mut();
-        own.map(|own| (take(&mut own.applied), take(&mut own.skipped)))
-            .unwrap_or_default()
+        let Some(state) = &mut self.own_revisions else {
+            return (Vec::new(), None);
+        };
+        (std::mem::take(&mut state.applied), state.skipped.take())
     }
 
-    /// Takes the author of a proposal that can make a revision. Those before it belong to proposals that were cancelled.
+    /// Removes and returns the announced author of a proposal that can create a revision. Also drops the authors announced
+    /// before it, whose proposals were cancelled.
     pub(super) fn take_announced(&mut self, token: Token, request: &Request) -> Option<Author> {
         let changes_keys = matches!(
             request,
             Request::Put(_) | Request::DeleteRange(_) | Request::Txn(_) | Request::LeaseRevoke(_)
         );
-        let announced = &mut self
-            .own_revisions
-            .as_mut()
-            .filter(|_| changes_keys)?
-            .announced;
-        let at = announced.iter().position(|(its, _)| *its == token)?;
-        announced.drain(..=at).next_back().map(|(_, author)| author)
+        if !changes_keys {
+            return None;
+        }
+        let announced = &mut self.own_revisions.as_mut()?.announced;
+        let position = announced
+            .iter()
+            .position(|(announced_token, _)| *announced_token == token)?;
+        announced.drain(..position);
+        let (_, author) = announced.pop_front()?;
+        Some(author)
     }
 
-    /// Keeps the author of the newest request.
+    /// Stores the author of the request that was proposed last. Forgets the oldest authors if too many have no waiting caller.
     pub(super) fn keep_author(&mut self, author: Option<Author>) {
-        if let (Some(own), Some(author)) = (&mut self.own_revisions, author) {
-            own.proposed.insert(self.ids.last(), author);
+        if let (Some(state), Some(author)) = (&mut self.own_revisions, author) {
+            state.proposed.insert(self.ids.last(), author);
             let kept_max = self.callers.waiters.len() + self.thresholds.abandoned_authors;
-            while own.proposed.len() > kept_max {
-                own.proposed.pop_first();
+            while state.proposed.len() > kept_max {
+                state.proposed.pop_first();
             }
         }
     }
 
-    /// Reports the revision of an applied entry with the request `id`, if it has made one after `revision_before` and is this member's.
+    /// Records the revision that an applied entry has created, if its request `id` is one of this member. `revision_before` is
+    /// the revision before the entry.
     pub(super) fn note_own_revision(
         &mut self,
         id: u64,
@@ -130,7 +135,7 @@ impl Member {
         outcome: &EntryOutcome<'_>,
         revision_before: i64,
     ) {
-        let (Some(own), EntryOutcome::Request(request, result)) =
+        let (Some(state), EntryOutcome::Request(request, result)) =
             (&mut self.own_revisions, outcome)
         else {
             return;
@@ -138,25 +143,28 @@ impl Member {
         if !is_request_of(self.config.member_id.0, id) {
             return;
         }
-        let kept = own.proposed.remove(&id);
+        let kept_author = state.proposed.remove(&id);
         let events = self.stores.kv.newest_events();
         let Some(events) = events.filter(|events| events.main > revision_before) else {
             return;
         };
-        // The id of a request has only a part of that of its member.
+        // A request id contains only 16 bits of the member id, so an unknown request may be that of another member.
         let members = self.stores.cluster.members();
         let mut others = members.filter(|member| member.id != self.config.member_id.0);
-        if kept.is_none() && others.any(|member| is_request_of(member.id, id)) {
+        if kept_author.is_none() && others.any(|member| is_request_of(member.id, id)) {
             return;
         }
-        let of_entry = || Author {
-            user: internal_raft_request::header(&entry.data).map_or(String::new(), |h| h.username),
-            remote: None,
-            method: request.name(),
+        let author_from_entry = || {
+            let header = internal_raft_request::header(&entry.data).unwrap_or_default();
+            Author {
+                user: header.username,
+                remote: None,
+                method: request.name(),
+            }
         };
-        own.applied.push(OwnRevision {
-            is_recovered: kept.is_none(),
-            author: kept.unwrap_or_else(of_entry),
+        state.applied.push(OwnRevision {
+            is_recovered: kept_author.is_none(),
+            author: kept_author.unwrap_or_else(author_from_entry),
             events: events.clone(),
             succeeded: match result {
                 Ok(ApplyResult::Txn(txn)) => Some(txn.succeeded),
@@ -169,16 +177,17 @@ impl Member {
     /// Notes the revisions after `revision_before` that an installed snapshot has brought.
     pub(super) fn skip_own_revisions(&mut self, revision_before: i64) {
         let revisions = revision_before + 1..=self.stores.kv.current_revision();
-        if let Some(own) = self
-            .own_revisions
-            .as_mut()
-            .filter(|_| !revisions.is_empty())
-        {
-            own.skipped = Some(SkippedRevisions {
-                revisions,
-                requests: own.proposed.range(own.skipped_until_id + 1..).count() as u64,
-            });
-            own.skipped_until_id = self.ids.last();
+        let Some(state) = &mut self.own_revisions else {
+            return;
+        };
+        if revisions.is_empty() {
+            return;
         }
+        let uncounted_requests = state.proposed.range(state.skipped_until_id + 1..);
+        state.skipped = Some(SkippedRevisions {
+            revisions,
+            requests: uncounted_requests.count() as u64,
+        });
+        state.skipped_until_id = self.ids.last();
     }
 }

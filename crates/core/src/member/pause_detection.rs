@@ -83,14 +83,13 @@ impl Member {
 
     /// Ends the leadership check after a pause if `id`, a ReadIndex request that a quorum has confirmed, belongs to it.
     pub(super) fn confirm_leadership(&mut self, id: u64) {
-        let PauseDetector {
-            leadership_check: doubt,
-            is_confirmed,
-            ..
-        } = &mut self.pause_detector;
-        *is_confirmed |= doubt
-            .take_if(|check| check.request_id == Some(id))
-            .is_some();
+        let detector = &mut self.pause_detector;
+        if let Some(check) = &detector.leadership_check
+            && check.request_id == Some(id)
+        {
+            detector.leadership_check = None;
+            detector.is_confirmed = true;
+        }
     }
 
     /// Records the time of a tick, counts the ticks since the last pause, and logs late heartbeats. After a pause,
@@ -106,17 +105,21 @@ impl Member {
             self.actions.notices.push(notice);
         }
         // Ticks in quick succession make up for missed ones, and say nothing about the time since the pause.
-        let is_made_up = self.now_ms < self.pause_detector.last_tick_ms + self.config.tick_ms / 2;
+        let is_catch_up_tick =
+            self.now_ms < self.pause_detector.last_tick_ms + self.config.tick_ms / 2;
         let detector = &mut self.pause_detector;
-        detector.steady_ticks = match (is_pause, is_made_up) {
-            (true, _) => 0,
-            (false, true) => detector.steady_ticks,
-            (false, false) => detector.steady_ticks + 1,
+        if is_pause {
+            detector.steady_ticks = 0;
+        } else if !is_catch_up_tick {
+            detector.steady_ticks += 1;
+        }
+        // Resuming begins with a pause, and lasts through the catch-up ticks. A second late tick in a row ends it, or no
+        // request would time out on a member whose ticks are always late.
+        detector.is_resuming = if detector.is_resuming {
+            is_catch_up_tick
+        } else {
+            is_pause
         };
-        // Two late ticks in a row end the resuming, or no request would time out on a member whose ticks are always
-        // late.
-        detector.is_resuming =
-            is_pause && !detector.is_resuming || is_made_up && detector.is_resuming;
         detector.last_tick_ms = self.now_ms;
         if is_pause {
             // The log was paused as well.
@@ -133,11 +136,13 @@ impl Member {
     /// Returns true if this leader can assume that it still leads. Either a quorum has confirmed it, or it has run so
     /// long without a pause that raft would have noticed the loss of the quorum.
     pub(super) fn has_recent_quorum(&self) -> bool {
-        let ticks = if self.pause_detector.is_confirmed {
+        let ticks_needed = if self.pause_detector.is_confirmed {
             RESUME_GRACE_TICKS
         } else {
             self.config.election_ticks
         };
-        !self.was_paused() && self.pause_detector.steady_ticks >= ticks || self.is_sole_voter()
+        let has_run_steadily =
+            !self.was_paused() && self.pause_detector.steady_ticks >= ticks_needed;
+        has_run_steadily || self.is_sole_voter()
     }
 }

@@ -75,6 +75,7 @@ impl Member {
         }
         let is_leader = self.is_leader();
         let message = message_to_raft(message).ok_or(RejectReason::UnknownType)?;
+        // Failover and leader priorities must see these messages before raft changes its state.
         match message.get_msg_type() {
             MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot => {
                 self.handle_leader_contact(message.term);
@@ -96,6 +97,7 @@ impl Member {
             // The leader sends the entries again, as after a lost message. Its heartbeats still arrive.
             MessageType::MsgAppend if !message.entries.is_empty() && self.is_flush_far_behind() => {
             }
+            // Raft would drop the request, so it waits for this leader's first commit.
             MessageType::MsgReadIndex if is_leader && !self.node.raft.commit_to_current_term() => {
                 if self.pending_read_index.len() < self.config.bounds.early_reads {
                     self.pending_read_index.push(message);

@@ -5,8 +5,8 @@
 //! were lost, and only then are they sent again.
 use std::collections::BTreeMap;
 
-use raft::ProgressState;
 use raft::eraftpb::{Message, MessageType};
+use raft::{Progress, ProgressState};
 
 use super::Member;
 
@@ -16,36 +16,47 @@ use super::Member;
 pub(super) struct ResentProbes(BTreeMap<u64, u64>);
 
 impl Member {
-    /// Passes the response to a heartbeat or an append to raft.
+    /// Passes the response to a heartbeat or an append to raft. If raft then repeats a probe, removes the entries from it. If the
+    /// response shows that the entries of a probe were lost, sends them again.
     pub(super) fn step_follower_response(&mut self, response: Message) {
-        let raft = &self.node.raft;
         let from = response.from;
-        let is_current = self.is_leader() && response.term == raft.term;
-        let probed = raft
-            .prs()
-            .get(from)
-            .filter(|p| is_current && p.state == ProgressState::Probe && p.paused);
-        let is_heartbeat = response.get_msg_type() == MessageType::MsgHeartbeatResponse;
-        // A follower acknowledges any empty append below its commit index. Until it has matched this log once, it needs the
-        // entries to detect a leader that contradicts them.
-        let is_repeated =
-            is_heartbeat && probed.is_some_and(|p| p.matched > 0 || response.commit < p.next_idx);
-        let is_lost = !is_heartbeat
-            && !response.reject
-            && probed.is_some_and(|p| response.index <= p.matched);
-        let earlier = raft.msgs.len();
+        let mut repeats_probe = false;
+        let mut is_probe_lost = false;
+        if let Some(progress) = self.unanswered_probe(&response) {
+            if response.get_msg_type() == MessageType::MsgHeartbeatResponse {
+                // A follower acknowledges any empty append below its commit index. Until it has matched this log once, it
+                // needs the entries to detect a leader that contradicts them.
+                repeats_probe = progress.matched > 0 || response.commit < progress.next_idx;
+            } else {
+                is_probe_lost = !response.reject && response.index <= progress.matched;
+            }
+        }
+        let messages_before = self.node.raft.msgs.len();
         // Raft rejects only responses of unknown members, which are useless.
         let _ = self.node.step(response);
-        if is_repeated {
-            let messages = self.node.raft.msgs.iter_mut().skip(earlier);
-            messages
-                .filter(|message| message.get_msg_type() == MessageType::MsgAppend)
-                .for_each(Message::clear_entries);
-        } else if is_lost {
+        if repeats_probe {
+            for message in self.node.raft.msgs.iter_mut().skip(messages_before) {
+                if message.get_msg_type() == MessageType::MsgAppend {
+                    message.clear_entries();
+                }
+            }
+        } else if is_probe_lost {
             self.resend_probe(from);
         }
     }
 
+    /// Returns the progress of the sender of a response, if this leader has probed it in the response's term and still waits
+    /// for the answer.
+    fn unanswered_probe(&self, response: &Message) -> Option<&Progress> {
+        let raft = &self.node.raft;
+        if !self.is_leader() || response.term != raft.term {
+            return None;
+        }
+        let progress = raft.prs().get(response.from)?;
+        (progress.state == ProgressState::Probe && progress.paused).then_some(progress)
+    }
+
+    /// Sends the probe to a follower again with its entries, at most once per tick.
     fn resend_probe(&mut self, to: u64) {
         let resent = &mut self.resent_probes.0;
         resent.retain(|_, at_ms| self.now_ms < *at_ms + self.config.tick_ms);

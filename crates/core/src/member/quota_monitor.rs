@@ -108,9 +108,10 @@ impl Member {
         &mut self,
         is_quorate: impl Fn(MemberId) -> bool,
     ) -> Option<Vec<MemberId>> {
-        let interval_ms = match self.shared_status.alarms().is_empty() {
-            true => REQUEST_INTERVAL_MS,
-            false => ALARM_REQUEST_INTERVAL_MS,
+        let interval_ms = if self.shared_status.alarms().is_empty() {
+            REQUEST_INTERVAL_MS
+        } else {
+            ALARM_REQUEST_INTERVAL_MS
         };
         let monitor = &self.quota_monitor;
         let is_due = !monitor.is_requesting && self.now_ms >= monitor.reported_ms + interval_ms;
@@ -156,19 +157,20 @@ impl Member {
         if !self.track_alarm() {
             return;
         }
-        let QuotaMonitor {
-            alarm, start_index, ..
-        } = &mut self.quota_monitor;
-        alarm.is_from_before_start |= effects
-            .alarms_index
-            .is_some_and(|index| index <= *start_index);
+        let monitor = &mut self.quota_monitor;
+        if let Some(index) = effects.alarms_index
+            && index <= monitor.start_index
+        {
+            // The entry is replayed from the recovered log.
+            monitor.alarm.is_from_before_start = true;
+        }
     }
 
     /// Measures this member's space, once per tick. During a NOSPACE alarm, a leader also proposes a compaction of
     /// deleted keys, or the end of the alarm once the members have space.
     pub(super) fn monitor_quota(&mut self) {
-        let own = self.measure_space();
-        self.shared_status.set_quota_usage(own);
+        let own_usage = self.measure_space();
+        self.shared_status.set_quota_usage(own_usage);
         if !self.is_caught_up_leader() {
             self.quota_monitor.reports.clear();
             self.quota_monitor.proposed_index = 0;
@@ -181,28 +183,10 @@ impl Member {
         {
             return;
         }
-        let Some(usages) = self.usages_of_all(own) else {
+        let Some(usages) = self.usages_of_all(own_usage) else {
             return;
         };
-        let compact_revision = self.stores.kv.reader().compact_revision();
-        let mut full = usages.iter().filter(|u| u.space == Space::Full).peekable();
-        let is_freed = full.peek().is_none() && usages.iter().any(|u| u.space == Space::Freed);
-        let alarm = &mut self.quota_monitor.alarm;
-        alarm.freed_ms = is_freed.then(|| alarm.freed_ms.unwrap_or(self.now_ms));
-        let requests = if let Some(freed_ms) = alarm.freed_ms {
-            if !alarm.has_compacted && self.now_ms < freed_ms + DISARM_DELAY_MS {
-                return;
-            }
-            self.end_alarms()
-        } else if own.compacted_revision.is_some()
-            && let Some(limit_bytes) = full.clone().filter_map(|u| u.limit_bytes).min()
-            && full.any(|u| u.compacted_revision == Some(compact_revision))
-        {
-            Vec::from_iter(self.compact_deletions(limit_bytes))
-        } else {
-            // No member is full, or the last compaction may still free enough.
-            return;
-        };
+        let requests = self.requests_to_end_alarm(own_usage, &usages);
         if requests.is_empty() {
             return;
         }
@@ -212,6 +196,37 @@ impl Member {
         }
         self.propose(entries);
         self.quota_monitor.proposed_index = self.node.raft.raft_log.last_index();
+    }
+
+    /// Returns the next step out of a NOSPACE alarm, given the `usages` of all members: the requests that clear it, or a
+    /// compaction. Returns no requests if the leader must wait.
+    fn requests_to_end_alarm(
+        &mut self,
+        own_usage: QuotaUsage,
+        usages: &[QuotaUsage],
+    ) -> Vec<Request> {
+        let compact_revision = self.stores.kv.reader().compact_revision();
+        let full_members = || usages.iter().filter(|usage| usage.space == Space::Full);
+        let is_any_freed = usages.iter().any(|usage| usage.space == Space::Freed);
+        let alarm = &mut self.quota_monitor.alarm;
+        if is_any_freed && full_members().next().is_none() {
+            let freed_ms = *alarm.freed_ms.get_or_insert(self.now_ms);
+            if !alarm.has_compacted && self.now_ms < freed_ms + DISARM_DELAY_MS {
+                return Vec::new();
+            }
+            return self.end_alarms();
+        }
+        alarm.freed_ms = None;
+        // The last compaction may still free enough, until it has finished here and on a member that is still full.
+        let is_full_after_compaction = own_usage.compacted_revision.is_some()
+            && full_members().any(|usage| usage.compacted_revision == Some(compact_revision));
+        let smallest_quota = full_members().filter_map(|usage| usage.limit_bytes).min();
+        match smallest_quota {
+            Some(limit_bytes) if is_full_after_compaction => {
+                Vec::from_iter(self.compact_deletions(limit_bytes))
+            }
+            _ => Vec::new(),
+        }
     }
 
     /// Updates the monitor's state of the NOSPACE alarm, and forgets all observations of one that has ended. Returns
@@ -251,14 +266,13 @@ impl Member {
             });
         }
         if is_active {
-            let seen_bytes = if is_nearly_full { in_use_bytes } else { 0 };
+            let measured_bytes = if is_nearly_full { in_use_bytes } else { 0 };
+            let rejected_at_bytes = self.quota.take_full_bytes();
             let alarm = &mut monitor.alarm;
-            alarm.full_bytes = alarm
-                .full_bytes
-                .max(seen_bytes)
-                .max(self.quota.take_full_bytes());
+            alarm.full_bytes = alarm.full_bytes.max(measured_bytes).max(rejected_at_bytes);
         }
         let space = match monitor.alarm.full_bytes {
+            // This member may have been full before its restart.
             0 if monitor.alarm.is_from_before_start => Space::Freed,
             0 => Space::Sufficient,
             full_bytes if is_nearly_full || in_use_bytes >= full_bytes => Space::Full,
@@ -272,25 +286,27 @@ impl Member {
         }
     }
 
-    /// Returns the size of the deletions that the last compaction has kept during an alarm, if it has left no other history. Returns
-    /// 0 until the survey is over.
+    /// Returns the size of the tombstones that the last compaction had to keep during an alarm, which do not count as used space.
+    /// Returns 0 unless all history is compacted. Each call continues a survey of the keys, and returns 0 until that is complete.
     fn kept_bytes(&mut self) -> u64 {
         let alarm = &mut self.quota_monitor.alarm;
         if !alarm.is_active || self.shared_status.is_compacting() {
             return 0;
         }
         let reader = self.stores.kv.reader();
-        let now = reader.current_revision();
-        alarm.remains.take_if(|gain| gain.revisions != (now, now));
-        if reader.compact_revision() < now {
+        let current = reader.current_revision();
+        // A survey is outdated after a new revision.
+        alarm
+            .remains
+            .take_if(|survey| survey.revisions != (current, current));
+        if reader.compact_revision() < current {
             return 0;
         }
-        let survey = || CompactionGain::new(&reader, now);
-        let gain = alarm.remains.get_or_insert_with(survey);
-        match gain.step(&reader) {
-            true => gain.kept_bytes,
-            false => 0,
-        }
+        let survey = alarm
+            .remains
+            .get_or_insert_with(|| CompactionGain::new(&reader, current));
+        let is_complete = survey.step(&reader);
+        if is_complete { survey.kept_bytes } else { 0 }
     }
 
     /// Returns `own` and the usage of all members that responded. Returns `None` if a member has no entry in `reports`,
@@ -299,7 +315,10 @@ impl Member {
         let ids = self.stores.cluster.members().map(|m| MemberId(m.id));
         let mut usages = vec![own];
         for id in ids.filter(|id| *id != self.config.member_id) {
-            usages.extend(*self.quota_monitor.reports.get(&id)?);
+            let report = self.quota_monitor.reports.get(&id)?;
+            if let Some(usage) = report {
+                usages.push(*usage);
+            }
         }
         Some(usages)
     }
@@ -330,39 +349,43 @@ impl Member {
     fn compact_deletions(&mut self, limit_bytes: i64) -> Option<Request> {
         let alarm = &mut self.quota_monitor.alarm;
         let reader = self.stores.kv.reader();
-        let since = alarm.revision?;
-        let now = reader.current_revision();
+        let alarm_revision = alarm.revision?;
+        let current = reader.current_revision();
         if self.config.auto_compaction != AutoCompaction::Off {
             return None;
         }
-        alarm
-            .gain
-            .take_if(|(gain, _)| gain.revisions.0 != reader.compact_revision());
-        let survey = || {
-            (
-                CompactionGain::new(&reader, since),
-                self.now_ms + COMPACTION_DELAY_MS,
-            )
-        };
-        let (gain, due_ms) = alarm.gain.get_or_insert_with(survey);
-        if !gain.step(&reader) || self.now_ms < *due_ms {
+        // A survey is outdated after another compaction.
+        alarm.gain.take_if(|(survey, _)| {
+            let (surveyed_from, _) = survey.revisions;
+            surveyed_from != reader.compact_revision()
+        });
+        let (survey, due_ms) = alarm.gain.get_or_insert_with(|| {
+            let survey = CompactionGain::new(&reader, alarm_revision);
+            (survey, self.now_ms + COMPACTION_DELAY_MS)
+        });
+        let is_complete = survey.step(&reader);
+        if !is_complete || self.now_ms < *due_ms {
             return None;
         }
-        let needed_bytes = self
+        let excess_bytes = self
             .quota
             .in_use_bytes()
-            .saturating_sub(nearly_full_bytes(limit_bytes))
-            + MARGIN_BYTES;
-        let surveyed = gain.revisions.1;
-        let revision = if gain.deleted_bytes >= needed_bytes {
-            gain.revision_to_free(needed_bytes)?
-        } else if gain.deleted_bytes + gain.kept_bytes >= needed_bytes
-            && surveyed == now
-            && now > since.max(reader.compact_revision())
+            .saturating_sub(nearly_full_bytes(limit_bytes));
+        let needed_bytes = excess_bytes + MARGIN_BYTES;
+        let (_, surveyed_until) = survey.revisions;
+        let revision = if survey.deleted_bytes >= needed_bytes {
+            survey.revision_to_free(needed_bytes)?
+        } else if survey.deleted_bytes + survey.kept_bytes >= needed_bytes
+            && surveyed_until == current
+            && current > alarm_revision.max(reader.compact_revision())
         {
-            now
+            // Once all history is compacted, the tombstones of the current revision no longer count as used space either.
+            current
         } else {
-            alarm.gain.take_if(|_| surveyed < now);
+            // Too little was deleted. Later revisions may have deleted more, so they need a new survey.
+            if surveyed_until < current {
+                alarm.gain = None;
+            }
             return None;
         };
         alarm.has_compacted = true;

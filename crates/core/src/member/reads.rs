@@ -118,8 +118,9 @@ impl Member {
 
     /// Returns true if this leader and a follower are a majority, as in a cluster of three.
     ///
-    /// The follower's read then needs no heartbeats. They would prove that a majority is still in the leader's term after the read
-    /// has begun. The leader is when it responds, and the follower when it takes the response: in a later term it drops it.
+    /// The follower's read then needs no heartbeat round, which would only prove that a majority is still in the leader's term after
+    /// the read began. The leader is in that term when it responds. So is the follower when it accepts the response, because it
+    /// drops responses of earlier terms.
     fn is_quorum_with(&self, follower: u64) -> bool {
         let conf = self.node.store().conf_state();
         let own = self.config.member_id.0;

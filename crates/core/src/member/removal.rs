@@ -66,14 +66,17 @@ impl PendingRemovals {
         own: u64,
         ticket: u64,
     ) -> bool {
-        let removes_another = |e: &&Entry| removed_member(e).is_some_and(|id| id != own);
+        let removes_another = |entry: &&Entry| removed_member(entry).is_some_and(|id| id != own);
         let removal = log
             .entries_between(self.scanned_index, committed)
             .find(removes_another);
         self.scanned_index = self.scanned_index.max(committed);
         if let Some(removal) = removal {
-            let first = self.unsynced.map_or(removal.index, |(_, first)| first);
-            self.unsynced = Some((ticket, first));
+            let first_removal_index = match self.unsynced {
+                Some((_, earlier_index)) => earlier_index,
+                None => removal.index,
+            };
+            self.unsynced = Some((ticket, first_removal_index));
         }
         removal.is_some()
     }
@@ -81,16 +84,16 @@ impl PendingRemovals {
     /// Lowers the commit index in a message to below a removal whose commit is not durable yet. Returns true if the
     /// message cannot be changed that way, and must wait for the sync instead.
     pub(super) fn withhold_commit(&self, message: &mut Message) -> bool {
-        let Some((_, first)) = self.unsynced else {
+        let Some((_, removal_index)) = self.unsynced else {
             return false;
         };
         match message.get_msg_type() {
             MessageType::MsgAppend | MessageType::MsgHeartbeat => {
-                message.commit = message.commit.min(first - 1);
+                message.commit = message.commit.min(removal_index - 1);
                 false
             }
             // The receiver would treat this index as committed.
-            MessageType::MsgReadIndexResp => message.index >= first,
+            MessageType::MsgReadIndexResp => message.index >= removal_index,
             _ => false,
         }
     }

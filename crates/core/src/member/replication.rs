@@ -64,9 +64,11 @@ impl Member {
             }
             match submission {
                 Submission::Propose(proposal) => {
-                    let next = entries.len();
+                    let position = entries.len();
                     self.prepare_proposal(proposal, is_stalled, &mut entries);
-                    entry_bytes += entries.get(next).map_or(0, |e| e.data.len());
+                    if let Some(added) = entries.get(position) {
+                        entry_bytes += added.data.len();
+                    }
                 }
                 Submission::ReadIndex { token } => {
                     self.enqueue_read(self.caller(token), AfterRead::Reply)
@@ -114,32 +116,16 @@ impl Member {
         if self.data_loss.is_failure_scheduled() {
             return self.reply(token, SubmitResult::Failed(Error::Stopped));
         }
-        // Entries that only wait for the next turn are no sign of overload: one sync may commit a write of every client.
-        let paused = if self.long_writes.is_paused() {
-            self.backlog.len() as u64
-        } else {
-            0
-        };
-        let gap = self
-            .shared_status
-            .committed()
-            .saturating_sub(self.applied.index + paused);
-        let bounds = &self.config.bounds;
-        let gap_max = match request {
-            Request::LeaseRevoke(_) if self.has_priority_requests => {
-                bounds.apply_gap.saturating_mul(PRIORITY_GAP_FACTOR)
-            }
-            _ => bounds.apply_gap,
-        };
-        let is_full = gap > gap_max || self.callers.waiters.len() >= bounds.waiters;
+        let is_overloaded = self.is_overloaded_for(&request);
         // These requests are small, and free space or report its lack.
-        let is_relief = matches!(
+        let bypasses_stall = matches!(
             request,
             Request::Compaction(_) | Request::LeaseRevoke(_) | Request::Alarm(_)
         );
-        let must_wait = is_stalled && !is_relief;
-        let stalled_max = bounds.uncommitted_bytes / STALLED_DIVISOR;
-        if is_full || must_wait && self.stalled_writes.bytes() as u64 > stalled_max {
+        let must_wait = is_stalled && !bypasses_stall;
+        let stalled_bytes_max = self.config.bounds.uncommitted_bytes / STALLED_DIVISOR;
+        let is_stall_queue_full = self.stalled_writes.bytes() as u64 > stalled_bytes_max;
+        if is_overloaded || (must_wait && is_stall_queue_full) {
             return self.reply(token, SubmitResult::Failed(Error::TooManyRequests));
         }
         let id = self.ids.next();
@@ -154,8 +140,9 @@ impl Member {
             return self.reply(token, SubmitResult::Failed(Error::RequestTooLarge));
         }
         self.keep_author(author);
-        let is_kept = !matches!(request, Request::Txn(_)) || data.len() <= DECODED_TXN_BYTES_MAX;
-        let request = is_kept.then_some(request);
+        let stays_decoded =
+            !matches!(request, Request::Txn(_)) || data.len() <= DECODED_TXN_BYTES_MAX;
+        let request = stays_decoded.then_some(request);
         let entry = normal_entry(data);
         let data = entry.data.clone();
         let caller = self.caller(token);
@@ -173,6 +160,26 @@ impl Member {
         } else {
             entries.push(entry);
         }
+    }
+
+    /// Returns true if too many proposals wait, or too many committed entries are unapplied, to accept this request.
+    fn is_overloaded_for(&self, request: &Request) -> bool {
+        // Entries that only wait for the next turn are no sign of overload: one sync may commit a write of every client.
+        let paused_entries = if self.long_writes.is_paused() {
+            self.backlog.len() as u64
+        } else {
+            0
+        };
+        let committed = self.shared_status.committed();
+        let gap = committed.saturating_sub(self.applied.index + paused_entries);
+        let bounds = &self.config.bounds;
+        let gap_max = match request {
+            Request::LeaseRevoke(_) if self.has_priority_requests => {
+                bounds.apply_gap.saturating_mul(PRIORITY_GAP_FACTOR)
+            }
+            _ => bounds.apply_gap,
+        };
+        gap > gap_max || self.callers.waiters.len() >= bounds.waiters
     }
 
     /// Passes entries of this member to raft, or keeps them while there is no settled leader. Fails their waiters if
@@ -241,8 +248,8 @@ impl Member {
         self.forward_in_term(entries, 0)
     }
 
-    /// Does the same with entries that are bound to `term`, unless that is 0. Raft sends no proposal with a term, so `log_term`
-    /// carries it as far as [`Self::send`].
+    /// Passes entries to raft as [`Self::forward`] does, bound to `term` unless that is 0. Raft does not allow a term in a
+    /// proposal, so it travels in `log_term`, and [`Self::send`] moves it to `term`.
     fn forward_in_term(&mut self, entries: Vec<Entry>, term: u64) -> bool {
         let mut message = Message {
             from: self.config.member_id.0,
@@ -318,7 +325,7 @@ impl Member {
         let snapshot = self.reset_log(ready.snapshot());
         self.node.mut_store().append(entries.clone());
         self.node.advance_append_async(ready);
-        let removes = self.pending_removals.scan_committed(
+        let commits_removal = self.pending_removals.scan_committed(
             self.node.store(),
             self.node.raft.raft_log.committed,
             self.config.member_id.0,
@@ -329,7 +336,7 @@ impl Member {
         self.persist(ReadyWrite {
             number,
             entries,
-            must_sync: must_sync || removes,
+            must_sync: must_sync || commits_removal,
             is_vote,
             snapshot,
             messages: delayed_messages,
@@ -417,18 +424,20 @@ impl Member {
 /// Removes the proposals that a later submission of the same batch cancels.
 fn without_cancelled_proposals(mut submissions: Vec<Submission>) -> Vec<Submission> {
     let is_cancel = |submission: &Submission| matches!(submission, Submission::Cancel { .. });
-    if submissions.iter().any(is_cancel) {
-        let mut cancelled = BTreeSet::new();
-        submissions.reverse();
-        submissions.retain(|submission| match submission {
-            Submission::Propose(proposal) => !cancelled.remove(&proposal.token),
-            Submission::Cancel { token } => {
-                cancelled.insert(*token);
-                true
-            }
-            _ => true,
-        });
-        submissions.reverse();
+    if !submissions.iter().any(is_cancel) {
+        return submissions;
     }
+    // In reverse order, each cancellation is seen before the proposal that it cancels.
+    let mut cancelled = BTreeSet::new();
+    submissions.reverse();
+    submissions.retain(|submission| match submission {
+        Submission::Propose(proposal) => !cancelled.remove(&proposal.token),
+        Submission::Cancel { token } => {
+            cancelled.insert(*token);
+            true
+        }
+        _ => true,
+    });
+    submissions.reverse();
     submissions
 }

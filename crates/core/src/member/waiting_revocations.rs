@@ -19,30 +19,34 @@ pub(super) struct WaitingRevocations {
 }
 
 impl Member {
-    /// Returns whether a permitted revocation of the lease waits, or `None` if its permission check is too much work for this turn.
+    /// Returns whether the backlog has a revocation of the lease that will succeed. Returns `None` if checking its permissions is
+    /// too much work for this turn.
     pub(super) fn is_revocation_waiting(&mut self, id: LeaseId) -> Option<bool> {
         if self.backlog.is_empty() || self.is_installing() || self.is_single_member() {
             return Some(false);
         }
         let waiting = &mut self.waiting_revocations;
-        let first = self.backlog[0].index;
+        let first_index = self.backlog[0].index;
+        // Applied revocations are removed only once they are the majority, which amortizes the cost.
         if waiting.proposers.len() > 2 * self.backlog.len() {
-            waiting.proposers.retain(|(_, index), _| *index >= first);
+            waiting
+                .proposers
+                .retain(|(_, index), _| *index >= first_index);
         }
-        let searched = self
+        let searched_count = self
             .backlog
             .partition_point(|entry| entry.index <= waiting.searched_index);
-        if !self
-            .backlog
-            .range(searched..)
-            .all(|entry| waiting.search(entry))
-        {
-            return Some(false);
+        for entry in self.backlog.range(searched_count..) {
+            if !waiting.search(entry) {
+                // The current permissions and alarms do not predict the result of a revocation.
+                return Some(false);
+            }
         }
         let request = Request::LeaseRevoke(LeaseRevokeRequest { id: id.0 });
         let meter = self.long_writes.meter();
-        for (_, identity) in waiting.proposers.range((id, first)..=(id, u64::MAX)) {
-            if self.stores.check_auth(&meter, identity, &request)?.is_ok() {
+        for (_, identity) in waiting.proposers.range((id, first_index)..=(id, u64::MAX)) {
+            let permission = self.stores.check_auth(&meter, identity, &request)?;
+            if permission.is_ok() {
                 return Some(self.stores.check_alarms(&request).is_ok());
             }
         }
@@ -51,7 +55,8 @@ impl Member {
 }
 
 impl WaitingRevocations {
-    /// Searches the next entry. Returns false, and stays before it, if it may change which requests are permitted.
+    /// Examines the next entry of the backlog, and records it if it is a revocation. Returns false, without advancing, if the
+    /// entry may change which requests are permitted.
     fn search(&mut self, entry: &Entry) -> bool {
         if entry.get_entry_type() == EntryType::EntryNormal
             && !internal_raft_request::is_key_write(&entry.data)
@@ -64,6 +69,7 @@ impl WaitingRevocations {
                         .insert((LeaseId(revoke.id), entry.index), envelope.identity);
                 }
                 Request::LeaseGrant(grant) => {
+                    // The id is granted again, so earlier revocations concern another lease.
                     let earlier = (LeaseId(grant.id), 0)..(LeaseId(grant.id), entry.index);
                     self.proposers
                         .extract_if(earlier, |_, _| true)

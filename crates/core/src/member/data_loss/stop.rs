@@ -19,13 +19,16 @@ impl Member {
                 // An empty member may list none of the members that its cluster has by now.
                 HistoryCheck::Inconclusive => {
                     let has_live_cluster = evidence.has_own_quorum && self.may_have_leader(id);
-                    self.may_be_stopped_by(id) || is_unpublished && has_live_cluster
+                    self.may_be_stopped_by(id) || (is_unpublished && has_live_cluster)
                 }
             };
             if must_stop && !self.data_loss.is_new_history && !self.has_failed() {
-                self.schedule_failure(id, &format!(
-                    "member {} {} (if you bootstrapped this cluster again on purpose, stop that member instead)", MemberId(id), evidence.description
-                ));
+                let what = format!(
+                    "member {} {} (if you bootstrapped this cluster again on purpose, stop that member instead)",
+                    MemberId(id),
+                    evidence.description
+                );
+                self.schedule_failure(id, &what);
             }
         }
     }

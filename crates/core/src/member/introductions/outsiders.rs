@@ -10,23 +10,30 @@ impl Member {
     /// Records that a peer which is starting has another history, so that the reason of its exit can be reported.
     pub(super) fn note_starting_peer(&mut self, summary: &LineageSummary) {
         let members = self.stores.cluster.members().count();
-        if let Some(state) = &mut self.introductions
-            && !summary.history.is_blank
-            && state.history.is_in_line_with(&summary.history) == Some(false)
-            && let Some(peer) = state
-                .peer(summary.member_id, members)
-                .filter(|peer| peer.link_ms.is_none())
+        let Some(state) = &mut self.introductions else {
+            return;
+        };
+        if summary.history.is_blank
+            || state.history.is_in_line_with(&summary.history) != Some(false)
         {
-            if !matches!(peer.acquaintance, Acquaintance::Foreign(_)) {
-                self.actions.notices.push(LogEvent::ForeignPeer {
-                    id: summary.member_id,
-                    revision: summary.revision,
-                });
-            }
-            peer.acquaintance = Acquaintance::Foreign(None);
-            peer.is_down = true;
-            peer.set_url(&summary.peer_url);
+            return;
         }
+        let Some(peer) = state.peer(summary.member_id, members) else {
+            return;
+        };
+        // A running process with this id is connected, and its state must not be overwritten.
+        if peer.link_ms.is_some() {
+            return;
+        }
+        if !matches!(peer.acquaintance, Acquaintance::Foreign(_)) {
+            self.actions.notices.push(LogEvent::ForeignPeer {
+                id: summary.member_id,
+                revision: summary.revision,
+            });
+        }
+        peer.acquaintance = Acquaintance::Foreign(None);
+        peer.is_down = true;
+        peer.set_url(&summary.peer_url);
     }
 
     /// Returns true if a peer's data can stop this member although it has a quorum. An unlisted peer stops only a sole voter
@@ -34,23 +41,30 @@ impl Member {
     pub(in crate::member) fn may_be_stopped_by(&self, id: u64) -> bool {
         self.introductions.is_none()
             || self.stores.cluster.member(id).is_some()
-            || self.is_sole_voter() && self.is_blank()
+            || (self.is_sole_voter() && self.is_blank())
     }
 
     /// Returns true if this member must yield to a peer that has another history and a leader. The first member of a grown
     /// cluster bootstraps alone when it loses its disk, and must not stop the voters that can still form a quorum.
     pub(super) fn may_be_outvoted_by(&self, summary: &LineageSummary) -> bool {
-        let own = self.introductions.as_ref().map(|state| &state.history);
-        let has_begun_alone = summary.is_sole_voter
-            && summary
-                .history
-                .origin
-                .is_some_and(|origin| origin.is_empty())
-            && own.is_some_and(|own| !summary.history.shares_a_branch(own));
-        let can_do_without_it = self.stores.cluster.voters().count() >= 3;
-        !(self.has_live_leader() || has_begun_alone && can_do_without_it)
+        if self.has_live_leader() {
+            return false;
+        }
+        let Some(state) = &self.introductions else {
+            return true;
+        };
+        let has_empty_origin = summary
+            .history
+            .origin
+            .is_some_and(|origin| origin.is_empty());
+        let has_bootstrapped_alone = summary.is_sole_voter
+            && has_empty_origin
+            && !summary.history.shares_a_branch(&state.history);
+        let has_quorum_without_peer = self.stores.cluster.voters().count() >= 3;
+        !(has_bootstrapped_alone && has_quorum_without_peer)
     }
 
+    /// Returns whether comparing lineages has shown if peer `id` belongs to this cluster.
     pub(in crate::member) fn check_history_of(&self, id: u64) -> HistoryCheck {
         let Some(state) = &self.introductions else {
             return HistoryCheck::Inconclusive;
@@ -71,14 +85,20 @@ impl Member {
     /// Describes this member's data and that of a peer, if it is unknown which of the two is the cluster's. Returns `None` if they have
     /// one history, or if no client has written to this member.
     pub(in crate::member) fn describe_doubt(&self, id: u64) -> Option<String> {
-        let state = self.introductions.as_ref().filter(|_| !self.is_blank())?;
-        let other = match state.peers.get(&id).map(|p| (p.acquaintance, p)) {
-            Some((Acquaintance::InLine, _)) => return None,
-            Some((Acquaintance::Unproven, peer)) => &peer.description,
+        let state = self.introductions.as_ref()?;
+        if self.is_blank() {
+            return None;
+        }
+        let peer_text = match state.peers.get(&id) {
+            Some(peer) if peer.acquaintance == Acquaintance::InLine => return None,
+            Some(peer) if peer.acquaintance == Acquaintance::Unproven => &peer.description,
             _ => "the lineage is unknown",
         };
-        let own = self.history_summary().describe(&state.history);
-        Some(format!("Here, {own}. At member {}, {other}", MemberId(id)))
+        let own_text = self.history_summary().describe(&state.history);
+        Some(format!(
+            "Here, {own_text}. At member {}, {peer_text}",
+            MemberId(id)
+        ))
     }
 
     /// Returns true if a peer has reported that it has a leader, or is an etcd member, which does not report that.
@@ -103,15 +123,17 @@ impl Member {
 
     /// Publishes the peers whose messages are dropped.
     pub(in crate::member) fn report_ignored_peers(&mut self) {
-        let peers = self.introductions.iter().flat_map(|state| &state.peers);
-        let ignored = peers.filter(|(id, peer)| {
-            matches!(peer.acquaintance, Acquaintance::Foreign(_)) || self.data_loss.is_ignored(**id)
-        });
-        let ignored = Vec::from_iter(ignored.map(|(id, peer)| IgnoredPeer {
-            id: MemberId(*id),
-            url: peer.url.clone(),
-            is_running: !peer.is_down,
-        }));
+        let mut ignored = Vec::new();
+        for (&id, peer) in self.introductions.iter().flat_map(|state| &state.peers) {
+            let is_foreign = matches!(peer.acquaintance, Acquaintance::Foreign(_));
+            if is_foreign || self.data_loss.is_ignored(id) {
+                ignored.push(IgnoredPeer {
+                    id: MemberId(id),
+                    url: peer.url.clone(),
+                    is_running: !peer.is_down,
+                });
+            }
+        }
         self.shared_status.set_ignored_peers(ignored);
     }
 }

@@ -3,42 +3,59 @@
 const SEPARATORS: [char; 6] = [',', '_', '\'', ' ', '\u{a0}', '\u{202f}'];
 /// Letters of the units, in ascending order.
 const UNITS: &str = "kmgt";
+/// Smallest amount that is rejected as too large.
+const TOO_LARGE: i64 = 1 << 60;
 
-/// Parses a size such as `500MB`, `1.5 GiB` or `64Mi`, or else a count such as `100,000` or `100k`.
+/// Parses a size such as `500MB`, `1.5 GiB` or `64Mi` if `is_size`, and otherwise a count such as `100,000` or `100k`.
+///
+/// An error is the end of a sentence whose subject is the text.
 pub(crate) fn parse(text: &str, is_size: bool) -> Result<i64, &'static str> {
-    let form = match is_size {
-        true => "is not a size; use a value such as 500MB or 1.5GiB",
-        false => "is not a count; use a value such as 100000 or 100k",
+    let malformed = if is_size {
+        "is not a size; use a value such as 500MB or 1.5GiB"
+    } else {
+        "is not a count; use a value such as 100000 or 100k"
     };
     let text = text.trim().to_lowercase();
     let text = without_exponent(&text).unwrap_or(text);
-    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
-    let factor = factor(unit, is_size).ok_or(form)?;
-    let (whole, fraction) = number.trim().split_once('.').unwrap_or((number.trim(), ""));
-    let mut groups = whole.split(SEPARATORS);
-    let is_grouped = groups.next().is_some_and(|first| !first.is_empty())
-        && groups.all(|group| group.len() == 3);
-    let has_decimal_comma = whole.matches(',').count() == 1 && (factor > 1 || !is_grouped);
-    if has_decimal_comma
-        || fraction.len() == 3 && whole != "0"
-        || !fraction.is_empty() && factor == 1
-    {
+    let unit_start = text.find(char::is_alphabetic).unwrap_or(text.len());
+    let (number, unit) = text.split_at(unit_start);
+    let factor = factor(unit, is_size).ok_or(malformed)?;
+    let number = number.trim();
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+
+    // Locales disagree on whether `1,500MB` and `1.500MB` mean 1.5 or 1500.
+    let is_grouped = is_grouped_by_thousands(whole);
+    let may_have_decimal_comma = whole.matches(',').count() == 1 && (factor > 1 || !is_grouped);
+    let may_have_thousands_dot = fraction.len() == 3 && whole != "0";
+    let has_fraction_without_unit = !fraction.is_empty() && factor == 1;
+    if may_have_decimal_comma || may_have_thousands_dot || has_fraction_without_unit {
         return Err("is ambiguous; use a whole number with a smaller unit, such as 1500MB");
     }
     let digits = whole.replace(SEPARATORS, "") + fraction;
     if !is_grouped || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
-        return Err(form);
+        return Err(malformed);
     }
-    let amount = || {
-        let divisor = 10_i128.checked_pow(fraction.len().try_into().ok()?)?;
-        i64::try_from(digits.parse::<i128>().ok()?.checked_mul(factor)? / divisor).ok()
-    };
-    match amount() {
+    match scale(&digits, fraction.len(), factor) {
         Some(0) => Err("would reject every write; omit the line for no limit"),
-        amount => amount
-            .filter(|amount| *amount < 1 << 60)
-            .ok_or("is too large"),
+        Some(amount) if amount < TOO_LARGE => Ok(amount),
+        _ => Err("is too large"),
     }
+}
+
+/// Returns true if the text does not begin with a separator, is not empty, and has three characters after each separator.
+fn is_grouped_by_thousands(whole: &str) -> bool {
+    let mut groups = whole.split(SEPARATORS);
+    let first = groups.next().unwrap_or_default();
+    !first.is_empty() && groups.all(|group| group.len() == 3)
+}
+
+/// Multiplies a decimal number by `factor`, and rounds down. The last `decimal_places` of `digits` are its fraction. Returns
+/// `None` on overflow.
+fn scale(digits: &str, decimal_places: usize, factor: i128) -> Option<i64> {
+    let divisor = 10_i128.checked_pow(u32::try_from(decimal_places).ok()?)?;
+    let mantissa: i128 = digits.parse().ok()?;
+    let amount = mantissa.checked_mul(factor)? / divisor;
+    i64::try_from(amount).ok()
 }
 
 /// Returns the digits of a whole number such as `1.5e+06`, which is how Helm prints large numbers.
@@ -49,19 +66,27 @@ fn without_exponent(text: &str) -> Option<String> {
     Some([whole, fraction, &"0".repeat(zeros)].concat())
 }
 
-fn factor(unit: &str, is_size: bool) -> Option<i128> {
-    let ends = ["bytes", "byte", "b"].into_iter().filter(|_| is_size);
-    let unit = ends
-        .into_iter()
-        .find_map(|end| unit.strip_suffix(end))
-        .unwrap_or(unit);
+/// Returns the multiplier of a lowercase unit, or `None` if it is unknown. Only a size may end in `b`, `byte` or `bytes`, or have
+/// a binary unit such as `gi`.
+fn factor(mut unit: &str, is_size: bool) -> Option<i128> {
+    if is_size {
+        let mut suffixes = ["bytes", "byte", "b"].into_iter();
+        unit = suffixes
+            .find_map(|suffix| unit.strip_suffix(suffix))
+            .unwrap_or(unit);
+    }
+    if unit.is_empty() {
+        return Some(1);
+    }
     let (letter, base) = match unit.strip_suffix('i') {
         Some(letter) if is_size => (letter, 1_024_i128),
-        _ if unit.is_empty() => return Some(1),
         _ => (unit, 1_000),
     };
-    let place = UNITS.find(letter).filter(|_| letter.len() == 1)?;
-    Some(base.pow(u32::try_from(place).ok()? + 1))
+    if letter.len() != 1 {
+        return None;
+    }
+    let exponent = UNITS.find(letter)? + 1;
+    Some(base.pow(u32::try_from(exponent).ok()?))
 }
 
 #[cfg(test)]

@@ -8,7 +8,8 @@ use quorate_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
 
 use crate::decision::{is_exempt, record_bytes};
 
-/// Visits the puts that a request makes if its compares succeed, or else if they fail.
+/// Visits the puts that a request makes if its compares succeed (`succeeds`) or fail. Skips puts that are exempt from limits, and
+/// stops at the first error.
 pub(crate) fn visit_branch<E>(
     request: &Request,
     succeeds: bool,
@@ -17,10 +18,8 @@ pub(crate) fn visit_branch<E>(
     let mut visit = |put: &PutRequest| if is_exempt(put) { Ok(()) } else { visit(put) };
     match request {
         Request::Put(put) if succeeds => visit(put),
-        Request::Txn(txn) => visit_puts(
-            if succeeds { &txn.success } else { &txn.failure },
-            &mut visit,
-        ),
+        Request::Txn(txn) if succeeds => visit_puts(&txn.success, &mut visit),
+        Request::Txn(txn) => visit_puts(&txn.failure, &mut visit),
         _ => Ok(()),
     }
 }
@@ -30,15 +29,17 @@ fn visit_puts<E>(
     operations: &[RequestOp],
     visit: &mut impl FnMut(&PutRequest) -> Result<(), E>,
 ) -> Result<(), E> {
-    operations
-        .iter()
-        .try_for_each(|operation| match &operation.request {
-            Some(Operation::RequestPut(put)) => visit(put),
+    for operation in operations {
+        match &operation.request {
+            Some(Operation::RequestPut(put)) => visit(put)?,
             Some(Operation::RequestTxn(txn)) => {
-                visit_puts(&txn.success, visit).and_then(|()| visit_puts(&txn.failure, visit))
+                visit_puts(&txn.success, visit)?;
+                visit_puts(&txn.failure, visit)?;
             }
-            _ => Ok(()),
-        })
+            _ => {}
+        }
+    }
+    Ok(())
 }
 
 /// Returns the estimated size of the puts in both branches of a request.
@@ -46,9 +47,10 @@ pub(crate) fn put_bytes(request: &Request, reader: &Reader) -> i64 {
     let mut bytes = 0;
     for succeeds in [true, false] {
         let Ok(()) = visit_branch::<Infallible>(request, succeeds, |put| {
-            bytes += match put.ignore_value {
-                true => current_state(put, reader).live,
-                false => record_bytes(put),
+            bytes += if put.ignore_value {
+                current_state(put, reader).live
+            } else {
+                record_bytes(put)
             };
             Ok(())
         });
@@ -60,7 +62,8 @@ pub(crate) fn current_state(put: &PutRequest, reader: &Reader) -> KeyState {
     reader.key_state(&put.key, Revision::new(reader.current_revision() + 1, 0))
 }
 
-/// Returns false if the compares of a transaction now lead to its other branch.
+/// Returns false if the compares of a transaction would now select the other branch than `succeeds`. Returns true if that is
+/// unknown, or too costly to find out.
 pub(crate) fn is_likely(request: &Request, succeeds: bool, reader: &Reader) -> bool {
     let Request::Txn(TxnRequest { compare, .. }) = request else {
         return true;

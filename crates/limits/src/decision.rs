@@ -106,17 +106,24 @@ impl<'a> Put<'a> {
         !self.is_new() && self.old.old_versions <= OLD_VERSIONS_MAX
     }
 
-    /// Returns what it adds to its prefix.
+    /// Returns what the put adds to the usage of its prefix. Growth within the error of the size estimate does not count.
     pub(crate) fn growth(&self) -> Amounts {
-        let live_bytes = Some(self.bytes - self.old.live).filter(|bytes| *bytes > OVERHEAD_BYTES);
+        let added_bytes = self.bytes - self.old.live;
         Amounts {
-            live_bytes: live_bytes.unwrap_or(0),
+            live_bytes: if added_bytes > OVERHEAD_BYTES {
+                added_bytes
+            } else {
+                0
+            },
             keys: self.is_new().into(),
             history_bytes: self.old.live,
         }
     }
 
-    /// Returns the limit for which it is refused, after `used`.
+    /// Returns the limit for which the put is refused, given what its prefix has `used`, or `None` if it passes.
+    ///
+    /// `keeps_rates` is called only for a small put that exceeds the history limit. It returns true if the put is within the rates
+    /// that are still allowed then.
     pub(crate) fn refusal(
         &self,
         limits: Amounts,
@@ -124,12 +131,17 @@ impl<'a> Put<'a> {
         keeps_rates: impl FnOnce() -> bool,
     ) -> Option<Resource> {
         let exceeded = self.exceeded(limits, used)?;
-        // There is room for one deletion of all keys, and for its undo.
-        let is_free = self.is_seldom_written() && self.is_small()
-            || self.is_new() && used.history_bytes <= limits.history_bytes + limits.live_bytes;
-        let passes =
-            exceeded == Resource::HistoryBytes && (is_free || self.is_small() && keeps_rates());
-        (!passes).then_some(exceeded)
+        if exceeded != Resource::HistoryBytes {
+            return Some(exceeded);
+        }
+        // The history has room for one deletion of all keys, and for creating them again.
+        if self.is_new() && used.history_bytes <= limits.history_bytes + limits.live_bytes {
+            return None;
+        }
+        if self.is_small() && (self.is_seldom_written() || keeps_rates()) {
+            return None;
+        }
+        Some(exceeded)
     }
 
     /// Returns true for an update that grows its value little, such as those with which Kubernetes deletes an object.
@@ -137,29 +149,40 @@ impl<'a> Put<'a> {
         !self.is_new() && self.growth().live_bytes <= LITTLE_BYTES
     }
 
-    /// Returns the first limit that it exceeds. An update has a margin of live bytes. The history comes last.
+    /// Returns the first limit that the put exceeds, in the order keys, live bytes, history.
     fn exceeded(&self, limits: Amounts, used: Amounts) -> Option<Resource> {
         let exceeds = |limit: i64, used: i64, added: i64| limit > 0 && used + added > limit;
         let growth = self.growth();
-        let live = limits.live_bytes;
+        if self.is_new() && exceeds(limits.keys, used.keys, 1) {
+            return Some(Resource::Keys);
+        }
+
+        // An update may exceed the live bytes by a tenth, and a harmless one by any amount.
+        let margin_bytes = if self.is_new() {
+            0
+        } else {
+            limits.live_bytes / 10
+        };
         let is_harmless =
             self.is_plain_update() && (self.bytes <= TINY_BYTES || self.is_seldom_written());
-        let margin = if self.is_new() { 0 } else { live / 10 };
-        if self.is_new() && exceeds(limits.keys, used.keys, 1) {
-            Some(Resource::Keys)
-        } else if growth.live_bytes > 0
+        if growth.live_bytes > 0
             && !is_harmless
-            && exceeds(live + margin, used.live_bytes, growth.live_bytes)
+            && exceeds(
+                limits.live_bytes + margin_bytes,
+                used.live_bytes,
+                growth.live_bytes,
+            )
         {
-            Some(Resource::LiveBytes)
-        } else {
-            // A value above the limit can still be replaced once after each compaction.
-            let replaced = growth.history_bytes.min(limits.history_bytes / 2);
-            exceeds(limits.history_bytes, used.history_bytes, replaced)
-                .then_some(Resource::HistoryBytes)
+            return Some(Resource::LiveBytes);
         }
+
+        // A value above the limit can still be replaced once after each compaction.
+        let replaced_bytes = growth.history_bytes.min(limits.history_bytes / 2);
+        exceeds(limits.history_bytes, used.history_bytes, replaced_bytes)
+            .then_some(Resource::HistoryBytes)
     }
 
+    /// Returns true for the renewal of a Kubernetes lease object: a tiny update of a key with one of [`LEASE_PARTS`].
     pub(crate) fn is_lease(&self) -> bool {
         let has = |part: &[u8]| self.key.windows(part.len()).any(|window| window == part);
         !self.is_new()
@@ -171,18 +194,37 @@ impl<'a> Put<'a> {
         self.bytes.max(self.old.live) <= SMALL_BYTES
     }
 
-    /// Takes it from the rates of its prefix and its key. Returns false if they do not have enough.
-    pub(crate) fn take_from(&self, now_ms: u64, prefix: &mut Rate, keys: &mut KeyRates) -> bool {
+    /// Charges the put to the token buckets of its prefix and its key. Returns false, and charges neither, if one has too little.
+    /// A Kubernetes lease is charged only to its key.
+    pub(crate) fn take_from(
+        &self,
+        now_ms: u64,
+        prefix_rate: &mut Rate,
+        key_rates: &mut KeyRates,
+    ) -> bool {
         let bytes = self.bytes.max(self.old.live);
-        keys.0.resize(KEY_SLOTS, Rate::default());
-        let key = &mut keys.0[crc_fast::crc32_iscsi(self.key) as usize % KEY_SLOTS];
-        let of_prefix = if self.is_lease() {
-            Some(*prefix)
+        let key_rate = key_rates.bucket_of(self.key);
+        let prefix_after = if self.is_lease() {
+            Some(*prefix_rate)
         } else {
-            prefix.after(now_ms, bytes, PREFIX_RATE)
+            prefix_rate.after(now_ms, bytes, PREFIX_RATE)
         };
-        let rates = of_prefix.zip(key.after(now_ms, bytes, KEY_RATE));
-        rates.map(|rates| (*prefix, *key) = rates).is_some()
+        let key_after = key_rate.after(now_ms, bytes, KEY_RATE);
+        let (Some(prefix_after), Some(key_after)) = (prefix_after, key_after) else {
+            return false;
+        };
+        *prefix_rate = prefix_after;
+        *key_rate = key_after;
+        true
+    }
+}
+
+impl KeyRates {
+    /// Returns the token bucket that a key shares with others of the same hash. Allocates the buckets at the first call.
+    fn bucket_of(&mut self, key: &[u8]) -> &mut Rate {
+        self.0.resize(KEY_SLOTS, Rate::default());
+        let hash = crc_fast::crc32_iscsi(key) as usize;
+        &mut self.0[hash % KEY_SLOTS]
     }
 }
 

@@ -20,12 +20,13 @@ pub(crate) struct Dominant {
 }
 
 impl Dominant {
-    /// Finds them by a scan of the whole index.
+    /// Finds the dominant prefixes by a scan of the whole key index.
     pub(crate) fn scan(stores: Stores<'_>) -> Vec<Self> {
         let mut tree = TreeBuilder::new(&[]);
-        let first = "\0".into();
+        let zero = "\0".into();
         let reader = &stores.handles.reader;
-        let all = KeyRange::from_wire(&first, &first);
+        // As in a range request, this selects all keys.
+        let all = KeyRange::from_wire(&zero, &zero);
         reader.visit_sizes(&all, 0, reader.current_revision(), |key, sizes| {
             let sizes = Sizes {
                 keys: (sizes.live > 0).into(),
@@ -38,7 +39,7 @@ impl Dominant {
         Self::find(&tree.finish(), stores)
     }
 
-    /// Finds them in the sizes of all keys, inner ones first. It leaves out those that all clients share.
+    /// Finds the dominant prefixes in the size tree of all keys, inner ones first. Leaves out those that all clients share.
     pub(crate) fn find(root: &Node, stores: Stores<'_>) -> Vec<Self> {
         let mut nodes = Vec::new();
         collect(root, stores.used_bytes() / 3, &mut nodes);
@@ -46,6 +47,7 @@ impl Dominant {
         nodes.into_iter().map(Self::of).collect()
     }
 
+    /// Creates the dominant prefix for a node of the size tree.
     fn of(node: &Node) -> Self {
         let used = Amounts::from([
             node.sizes.live_bytes,
@@ -69,39 +71,37 @@ impl Dominant {
     }
 }
 
-/// Adds the dominant nodes in a node to `found`. Returns the bytes that they cover.
-fn collect<'a>(node: &'a Node, third_bytes: u64, found: &mut Vec<&'a Node>) -> u64 {
+/// Adds the dominant nodes in the subtree of `node` to `dominant`, inner ones first. Returns the bytes that they cover.
+///
+/// A node is dominant if it has more than `threshold_bytes` outside the dominant nodes below it.
+fn collect<'a>(node: &'a Node, threshold_bytes: u64, dominant: &mut Vec<&'a Node>) -> u64 {
     let bytes = node.sizes.bytes() + node.sizes.keys.unsigned_abs() * KEY_OVERHEAD_BYTES;
-    let covered = node
-        .children
-        .iter()
-        .map(|part| collect(part, third_bytes, found))
-        .sum();
-    if bytes <= covered + third_bytes {
-        return covered;
+    let mut covered_bytes = 0;
+    for child in &node.children {
+        covered_bytes += collect(child, threshold_bytes, dominant);
     }
-    found.push(node);
+    if bytes <= covered_bytes + threshold_bytes {
+        return covered_bytes;
+    }
+    dominant.push(node);
     bytes
 }
 
+/// Returns true if blocking a prefix would block all clients: it is the root, or the prefix of all Kubernetes objects, or it
+/// groups other prefixes and contains all keys.
 fn is_shared_by_all(node: &Node, root: &Node, stores: Stores<'_>) -> bool {
     let reader = &stores.handles.reader;
-    let is_kubernetes = reader
-        .key_state(
-            COMPACTION_KEY,
-            Revision::new(reader.current_revision() + 1, 0),
-        )
-        .live
-        > 0;
-    let depth = node
-        .name
-        .as_bytes()
-        .split(|byte| is_separator(*byte))
-        .filter(|part| !part.is_empty())
-        .count();
-    let has_all_keys = root.sizes.keys - node.sizes.keys <= i64::from(is_kubernetes);
-    let has_prefixes = node.children.iter().any(|part| part.kind == Kind::Prefix);
-    depth == 0
-        || node.name == KUBERNETES_PREFIX
-        || has_prefixes && (has_all_keys || is_kubernetes && depth == 1)
+    let next_revision = Revision::new(reader.current_revision() + 1, 0);
+    let is_kubernetes = reader.key_state(COMPACTION_KEY, next_revision).live > 0;
+    let segments = node.name.as_bytes().split(|byte| is_separator(*byte));
+    let depth = segments.filter(|segment| !segment.is_empty()).count();
+    if depth == 0 || node.name == KUBERNETES_PREFIX {
+        return true;
+    }
+    // Kubernetes keeps its compaction key outside its prefix, which may also be another one than the default.
+    let keys_outside = root.sizes.keys - node.sizes.keys;
+    let has_all_keys = keys_outside <= i64::from(is_kubernetes);
+    let may_be_kubernetes_prefix = is_kubernetes && depth == 1;
+    let has_prefixes = node.children.iter().any(|child| child.kind == Kind::Prefix);
+    has_prefixes && (has_all_keys || may_be_kubernetes_prefix)
 }

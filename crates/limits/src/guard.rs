@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use quorate_core::Request;
 use quorate_insight::limits::{Amounts, GUARD_PERCENT, Limited, Resource};
 use quorate_insight::space::Node;
+use quorate_proto::etcdserverpb::PutRequest;
 
 use crate::branches::{current_state, put_bytes, visit_branch};
 use crate::decision::Put;
@@ -74,7 +75,8 @@ impl Guard {
         }
     }
 
-    /// Decides about both branches of a request. `wake` asks for a call of [`Self::maintain`].
+    /// Refuses a request if the database is near its quota, and either branch has a put to a dominant prefix. Otherwise returns
+    /// the ticket that counts its puts as pending. `wake` asks for a call of [`Self::maintain`].
     pub(crate) fn admit(
         &self,
         stores: Stores<'_>,
@@ -94,19 +96,23 @@ impl Guard {
             && let Some(scan) = self.request_scan(stores, may_wait, wake)?
         {
             let allows_updates = !stores.reaches(UPDATE_PERCENT, pending_bytes + live_bytes);
-            let is_exempt =
-                |put: Put<'_>| put.is_lease() || allows_updates && put.is_plain_update();
+            let check_put = |request: &PutRequest| {
+                let Some(dominant) = scan
+                    .dominant
+                    .iter()
+                    .find(|dominant| dominant.contains(&request.key))
+                else {
+                    return Ok(());
+                };
+                let put = Put::new(request, current_state(request, reader));
+                if put.is_lease() || (allows_updates && put.is_plain_update()) {
+                    return Ok(());
+                }
+                self.refused.fetch_add(1, Ordering::Relaxed);
+                Err(Denial::Refused(self.describe(dominant, true).refusal()))
+            };
             for succeeds in [true, false] {
-                visit_branch(request, succeeds, |put| {
-                    let dominant = scan.dominant.iter().find(|one| one.contains(&put.key));
-                    let Some(dominant) =
-                        dominant.filter(|_| !is_exempt(Put::new(put, current_state(put, reader))))
-                    else {
-                        return Ok(());
-                    };
-                    self.refused.fetch_add(1, Ordering::Relaxed);
-                    Err(Denial::Refused(self.describe(dominant, true).refusal()))
-                })?;
+                visit_branch(request, succeeds, check_put)?;
             }
         }
         ticket.add(
@@ -138,19 +144,24 @@ impl Guard {
         }
     }
 
-    /// Brings the scan up to date. Returns notices if its result has changed.
+    /// Scans the index while the database is near its quota and the last scan is outdated. Returns notices if the dominant
+    /// prefixes have changed, or if the database has free space again.
     pub(crate) fn maintain(&self, time_ms: u64, stores: Stores<'_>) -> Vec<Notice> {
-        let is_near = self.is_wanted.swap(false, Ordering::AcqRel)
-            || stores.reaches(GUARD_PERCENT, self.pending.get().live_bytes);
+        let was_requested = self.is_wanted.swap(false, Ordering::AcqRel);
+        let is_near = was_requested || stores.reaches(GUARD_PERCENT, self.pending.get().live_bytes);
         if !is_near || self.mode == GuardMode::Off {
-            return Vec::from_iter(self.scan.lock().take().map(|_| Notice::Released));
+            let was_near = self.scan.lock().take().is_some();
+            return if was_near {
+                vec![Notice::Released]
+            } else {
+                Vec::new()
+            };
         }
         let old = self.scan.lock().clone();
         let revision = stores.handles.reader.current_revision();
-        let is_recent = |old: &Scan| old.revision == revision || time_ms < old.time_ms + RESCAN_MS;
-        if old
-            .as_ref()
-            .is_some_and(|old| old.is_current(stores) && is_recent(old))
+        if let Some(old) = &old
+            && old.is_current(stores)
+            && (old.revision == revision || time_ms < old.time_ms + RESCAN_MS)
         {
             return Vec::new();
         }
@@ -173,23 +184,26 @@ impl Guard {
     pub(crate) fn rows(&self, prefix: &[u8]) -> Vec<Limited> {
         let scan = self.scan.lock().clone();
         let all = scan.iter().flat_map(|scan| &scan.dominant);
-        all.filter(|one| one.prefix.starts_with(prefix) || one.contains(prefix))
-            .map(|one| self.describe(one, true))
+        all.filter(|dominant| dominant.prefix.starts_with(prefix) || dominant.contains(prefix))
+            .map(|dominant| self.describe(dominant, true))
             .collect()
     }
 
-    /// Returns the dominant prefixes in the sizes of all keys, also before the database is near its quota.
+    /// Returns the dominant prefixes in the size tree of all keys, even if the database is not near its quota. Returns none if
+    /// the guard is off or there is no quota.
     pub(crate) fn predict(&self, stores: Stores<'_>, root: &Node) -> Vec<Limited> {
-        let all = Dominant::find(root, stores);
+        let prefixes = Dominant::find(root, stores);
         let is_near = stores.reaches(GUARD_PERCENT, 0);
-        let is_on = stores.quota_bytes().is_some() && self.mode != GuardMode::Off;
-        all.iter()
-            .filter(|_| is_on)
-            .map(|one| self.describe(one, is_near))
+        if stores.quota_bytes().is_none() || self.mode == GuardMode::Off {
+            return Vec::new();
+        }
+        prefixes
+            .iter()
+            .map(|dominant| self.describe(dominant, is_near))
             .collect()
     }
 
-    /// Returns `None` unless it names a prefix, or has refused a write.
+    /// Returns the guard's figures for the metrics, or `None` if it has no dominant prefix and has refused no write.
     pub(crate) fn figures(&self) -> Option<RuleFigures> {
         let rows = self.rows(&[]);
         let refused = self.refused.load(Ordering::Relaxed);
@@ -202,6 +216,8 @@ impl Guard {
         })
     }
 
+    /// Returns the report row of a dominant prefix. If the database `is_near` its quota, the row names the larger of history and
+    /// live bytes as the limit that is reached.
     fn describe(&self, dominant: &Dominant, is_near: bool) -> Limited {
         let used = dominant.row.used;
         let larger = if used.history_bytes > used.live_bytes {

@@ -21,7 +21,8 @@ use crate::ticket::{Pending, Ticket};
 const CHILDREN_MAX: usize = 10_000;
 const CHILD_BYTES_MAX: usize = 512;
 /// Most revisions that are counted at once, and the most memory that they have in the log of events, in bytes.
-const BATCH: (usize, usize) = (1_000, 1 << 20);
+const BATCH_REVISIONS: usize = 1_000;
+const BATCH_BYTES: usize = 1 << 20;
 /// Most events of a revision that are counted. A walk counts a larger one, so that no write waits for it.
 const EVENTS_MAX: usize = 20_000;
 /// Time after a refusal for which its prefix counts as being at its limit, in milliseconds.
@@ -42,7 +43,7 @@ pub(crate) struct Account {
 pub(crate) struct Activity {
     pending: Arc<Pending>,
     rate: Rate,
-    /// Time of the last refusal, its cause, and the usage of that.
+    /// Time of the last refusal, the resource that caused it, and the usage of that resource then.
     refusal: Option<(u64, Resource, i64)>,
     /// Time of the last line in the log.
     pub(crate) logged_ms: Option<u64>,
@@ -62,7 +63,8 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    /// Counts the prefixes of the rules. It reads the whole index of their keys. The `known` children stay apart.
+    /// Creates a ledger by walking the key index under the prefixes of the rules. The `known` children get their own accounts
+    /// first, so that they keep them if there are too many children.
     pub(crate) fn walk(rules: Rules, known: &[Vec<u8>], stores: Stores<'_>) -> Self {
         let reader = &stores.handles.reader;
         let account = |rule| Account {
@@ -76,47 +78,49 @@ impl Ledger {
             rules: rules.clone(),
             ..Self::default()
         };
-        known.iter().for_each(|child| _ = ledger.place_of(child));
-        for all in rules.heads().into_iter().map(prefix_request) {
-            reader.visit_sizes(
-                &KeyRange::from_wire(&all.key, &all.range_end),
-                0,
-                ledger.revision,
-                |key, sizes| {
-                    if let Some(at) = ledger.place_of(key) {
-                        ledger.accounts[at].used += Amounts {
-                            live_bytes: sizes.live,
-                            keys: (sizes.live > 0).into(),
-                            history_bytes: sizes.stored - sizes.live,
-                        };
-                    }
-                },
-            );
+        for child in known {
+            ledger.account_index(child);
+        }
+        for head in rules.heads() {
+            let request = prefix_request(head);
+            let range = KeyRange::from_wire(&request.key, &request.range_end);
+            reader.visit_sizes(&range, 0, ledger.revision, |key, sizes| {
+                if let Some(index) = ledger.account_index(key) {
+                    ledger.accounts[index].used += Amounts {
+                        live_bytes: sizes.live,
+                        keys: (sizes.live > 0).into(),
+                        history_bytes: sizes.stored - sizes.live,
+                    };
+                }
+            });
         }
         while !ledger.catch_up(reader) {}
         ledger
     }
 
-    /// Takes the writes under way and the rates of the ledger that this one replaces.
+    /// Takes over the pending writes and the rates from the ledger that this one replaces. The last refusal is kept only if its
+    /// rule is unchanged.
     pub(crate) fn inherit(&mut self, old: &Self) {
-        let patterns = BTreeMap::from_iter(self.rules.all().iter().map(Rule::pattern).zip(0..));
-        for account in &old.accounts {
-            let place = match &account.child {
-                Some(child) if account.activity.pending.get() != Amounts::default() => {
-                    self.place_of(child)
+        let patterns = self.rules.all().iter().map(Rule::pattern);
+        let index_by_pattern = BTreeMap::from_iter(patterns.zip(0..));
+        for old_account in &old.accounts {
+            let old_rule = old.rule_of(old_account);
+            let index = match &old_account.child {
+                // A child with pending writes needs an account even if it has no keys yet.
+                Some(child) if old_account.activity.pending.get() != Amounts::default() => {
+                    self.account_index(child)
                 }
                 Some(child) => self.children.get(child).copied(),
-                None => patterns.get(&old.rule_of(account).pattern()).copied(),
+                None => index_by_pattern.get(&old_rule.pattern()).copied(),
             };
-            if let Some(at) = place {
-                let activity = account.activity.clone();
-                let rule = self.accounts[at].rule;
-                let is_same = self.rules.all()[rule] == *old.rule_of(account);
-                self.accounts[at].activity = Activity {
-                    refusal: activity.refusal.filter(|_| is_same),
-                    ..activity
-                };
+            let Some(index) = index else {
+                continue;
+            };
+            let mut activity = old_account.activity.clone();
+            if self.rule_of(&self.accounts[index]) != old_rule {
+                activity.refusal = None;
             }
+            self.accounts[index].activity = activity;
         }
     }
 
@@ -134,25 +138,29 @@ impl Ledger {
         !self.accounts.is_empty() && self.walked != Some(stores.index_state())
     }
 
-    /// Returns the place of a key's account, which it opens if that is new.
-    fn place_of(&mut self, key: &[u8]) -> Option<usize> {
-        let (rule, len) = self.rules.find(key)?;
-        if self.rules.all()[rule].tails.is_empty() {
-            return Some(rule);
-        } else if let Some(at) = self.children.get(&key[..len]) {
-            return Some(*at);
-        } else if self.children.len() >= CHILDREN_MAX || len > CHILD_BYTES_MAX {
+    /// Returns the index of the account that counts a key, or `None` if no rule matches it. Opens the account of a new child,
+    /// unless there are too many or its prefix is too long. The account of a rule has the index of that rule.
+    fn account_index(&mut self, key: &[u8]) -> Option<usize> {
+        let (rule, prefix_len) = self.rules.find(key)?;
+        let has_wildcard = !self.rules.all()[rule].tails.is_empty();
+        if !has_wildcard {
             return Some(rule);
         }
-        let child = key[..len].to_vec();
-        let at = self.accounts.len();
-        self.children.insert(child.clone(), at);
+        let child = &key[..prefix_len];
+        if let Some(index) = self.children.get(child) {
+            return Some(*index);
+        }
+        if self.children.len() >= CHILDREN_MAX || prefix_len > CHILD_BYTES_MAX {
+            return Some(rule);
+        }
+        let index = self.accounts.len();
+        self.children.insert(child.to_vec(), index);
         self.accounts.push(Account {
             rule,
-            child: Some(child),
+            child: Some(child.to_vec()),
             ..Account::default()
         });
-        Some(at)
+        Some(index)
     }
 
     /// Counts the next few revisions that the store has published. Returns true if there are no further ones.
@@ -164,31 +172,38 @@ impl Ledger {
             return true;
         }
         let mut revisions = std::mem::take(&mut self.events);
-        log.read(first, last + 1, BATCH.0, BATCH.1, &mut revisions);
+        log.read(
+            first,
+            last + 1,
+            BATCH_REVISIONS,
+            BATCH_BYTES,
+            &mut revisions,
+        );
         self.revision = revisions.last().map_or(last, |revision| revision.main);
-        if revisions.is_empty()
-            || revisions
-                .iter()
-                .any(|revision| revision.events.len() > EVENTS_MAX)
-        {
+        let is_too_large = revisions
+            .iter()
+            .any(|revision| revision.events.len() > EVENTS_MAX);
+        if revisions.is_empty() || is_too_large {
+            // The log no longer has the events, or they are too many. They are skipped, and a new walk corrects the counts.
             self.walked = None;
             revisions.clear();
         }
         for event in revisions.iter().flat_map(|revision| &revision.events) {
-            let Some(at) = self.place_of(&event.key) else {
+            let Some(index) = self.account_index(&event.key) else {
                 continue;
             };
-            let old = reader.key_state(&event.key, event.revision).live;
-            let bytes = i64::try_from(event.record.len()).unwrap_or(0);
-            let live = if event.kind == EventKind::Put {
-                bytes
+            let live_before = reader.key_state(&event.key, event.revision).live;
+            let record_bytes = i64::try_from(event.record.len()).unwrap_or(0);
+            let live_after = if event.kind == EventKind::Put {
+                record_bytes
             } else {
                 0
             };
-            self.accounts[at].used += Amounts {
-                live_bytes: live - old,
-                keys: i64::from(live > 0) - i64::from(old > 0),
-                history_bytes: old + bytes - live,
+            // The replaced version becomes history, and so does a tombstone.
+            self.accounts[index].used += Amounts {
+                live_bytes: live_after - live_before,
+                keys: i64::from(live_after > 0) - i64::from(live_before > 0),
+                history_bytes: live_before + record_bytes - live_after,
             };
         }
         revisions.clear();
@@ -196,40 +211,44 @@ impl Ledger {
         self.revision == last
     }
 
-    /// Adds a put to a ticket, or returns the place of the account that refuses it.
+    /// Adds a put to a ticket, or returns the index of the account that refuses it.
     pub(crate) fn admit(
         &mut self,
         put: &PutRequest,
         ticket: &mut Ticket,
-        at: &mut PutContext<'_>,
+        ctx: &mut PutContext<'_>,
     ) -> Result<(), usize> {
-        let Some(place) = self.place_of(&put.key) else {
+        let Some(index) = self.account_index(&put.key) else {
             return Ok(());
         };
-        let rule = self.rule_of(&self.accounts[place]);
+        let rule = self.rule_of(&self.accounts[index]);
         let limits = rule.limits;
-        let reader = &at.stores.handles.reader;
+        let reader = &ctx.stores.handles.reader;
         if rule.only_warns {
             return Ok(());
         }
         // A write leaves the pending ones only after its events are published. So in this order none is missed.
-        let pending = self.accounts[place].activity.pending.get();
+        let pending = self.accounts[index].activity.pending.get();
         while !self.catch_up(reader) {}
-        let account = &mut self.accounts[place];
+        let account = &mut self.accounts[index];
         let mut used = account.used;
         used += pending;
         let activity = &mut account.activity;
+        // Far from the limits, an estimate saves the lookup of the key.
         if let Some(growth) = estimated_growth(limits, used, put) {
             ticket.add(&activity.pending, growth);
             return Ok(());
         }
-        let next = Revision::new(self.revision + 1, 0);
-        let put = Put::new(put, reader.key_state(&put.key, next));
-        let keeps_rates =
-            || !(at.is_likely)() || put.take_from(at.now_ms, &mut activity.rate, at.key_rates);
+        let next_revision = Revision::new(self.revision + 1, 0);
+        let put = Put::new(put, reader.key_state(&put.key, next_revision));
+        let keeps_rates = || {
+            // A put in a branch that will probably not run is not charged.
+            let is_likely = (ctx.is_likely)();
+            !is_likely || put.take_from(ctx.now_ms, &mut activity.rate, ctx.key_rates)
+        };
         if let Some(resource) = put.refusal(limits, used, keeps_rates) {
-            activity.refusal = Some((at.now_ms, resource, account.used.of(resource)));
-            return Err(place);
+            activity.refusal = Some((ctx.now_ms, resource, account.used.of(resource)));
+            return Err(index);
         }
         ticket.add(&activity.pending, put.growth());
         Ok(())
@@ -237,24 +256,25 @@ impl Ledger {
 
     /// Returns the limit that an account has reached, or for which it has just refused a write and not shrunk since.
     pub(crate) fn reached(&self, account: &Account, now_ms: u64) -> Option<Resource> {
+        if let Some((refused_ms, resource, used_then)) = account.activity.refusal
+            && now_ms < refused_ms + REFUSING_MS
+            && account.used.of(resource) >= used_then
+        {
+            return Some(resource);
+        }
         let limits = self.rule_of(account).limits;
-        let is_reached =
-            |resource: &Resource| (1..=account.used.of(*resource)).contains(&limits.of(*resource));
-        let refusal = account.activity.refusal.filter(|(ms, resource, used)| {
-            now_ms < ms + REFUSING_MS && account.used.of(*resource) >= *used
-        });
-        refusal
-            .map(|(_, resource, _)| resource)
-            .or(Resource::ALL.into_iter().find(is_reached))
+        Resource::ALL.into_iter().find(|&resource| {
+            let limit = limits.of(resource);
+            limit > 0 && account.used.of(resource) >= limit
+        })
     }
 
+    /// Returns the report row of an account.
     pub(crate) fn describe(&self, account: &Account, now_ms: u64) -> Limited {
         let rule = self.rule_of(account);
+        let prefix = account.child.clone().unwrap_or_else(|| rule.pattern());
         Limited {
-            prefix: escape_start(
-                &account.child.clone().unwrap_or_else(|| rule.pattern()),
-                CHILD_BYTES_MAX,
-            ),
+            prefix: escape_start(&prefix, CHILD_BYTES_MAX),
             rule: rule.name.clone(),
             is_enforced: !rule.only_warns,
             used: account.used,

@@ -59,8 +59,10 @@ impl Limiter {
         self.guard.mode == GuardMode::Enforce || self.has_rules.load(Ordering::Relaxed)
     }
 
-    /// Decides about a write, which must pass with each of its branches. A caller for whom `is_permitted` returns false is admitted,
-    /// and so learns nothing: that write fails when it is applied.
+    /// Admits or refuses a write. A transaction must pass with each of its branches.
+    ///
+    /// A caller for whom `is_permitted` returns false is admitted, so that it learns nothing about the limits. Its write fails when
+    /// it is applied.
     ///
     /// # Errors
     /// The write must not be proposed. It is [`Denial::Undecided`] only if it `may_wait`.
@@ -80,15 +82,18 @@ impl Limiter {
             return Ok(ticket);
         }
         let mut state = self.state.lock();
-        let mut first = state.admit(now_ms, stores, request, true)?;
+        let mut success_ticket = state.admit(now_ms, stores, request, true)?;
         if matches!(request, Request::Txn(_)) {
-            ticket.merge(first.without(|| state.admit(now_ms, stores, request, false))?);
+            // Only one branch runs, so the puts of the first must not count against the second.
+            let failure_ticket =
+                success_ticket.without(|| state.admit(now_ms, stores, request, false))?;
+            ticket.merge(failure_ticket);
         }
-        first.merge(ticket);
-        Ok(first)
+        success_ticket.merge(ticket);
+        Ok(success_ticket)
     }
 
-    /// Counts the prefixes of other rules, and then uses them. It must not run at the same time as [`Self::maintain`].
+    /// Counts the usage under new rules, and then switches to them. It must not run at the same time as [`Self::maintain`].
     pub fn set_rules(&self, stores: Stores<'_>, rules: Rules) {
         let has_rules = rules.all().iter().any(|rule| !rule.only_warns);
         let known = self.state.lock().ledger.known_children();
@@ -124,17 +129,19 @@ impl Limiter {
     /// Returns the warnings about the rules in use, including those that match no key.
     pub fn warnings(&self) -> Vec<String> {
         let state = self.state.lock();
-        let filled = state
-            .ledger
-            .accounts
-            .iter()
-            .filter(|account| account.used.keys > 0);
-        let used = BTreeSet::from_iter(filled.map(|account| account.rule));
+        let accounts = state.ledger.accounts.iter();
+        let with_keys = accounts.filter(|account| account.used.keys > 0);
+        let used_rules = BTreeSet::from_iter(with_keys.map(|account| account.rule));
         let rules = state.ledger.rules.clone();
         drop(state);
-        let unused = (0..).zip(rules.all()).filter(|(at, _)| !used.contains(at));
-        let unused = unused.map(|(_, rule)| format!("{} matches no key", rule.name));
-        unused.take(WARNINGS_MAX).chain(rules.warnings()).collect()
+        let mut warnings = Vec::new();
+        for (index, rule) in rules.all().iter().enumerate() {
+            if !used_rules.contains(&index) && warnings.len() < WARNINGS_MAX {
+                warnings.push(format!("{} matches no key", rule.name));
+            }
+        }
+        warnings.extend(rules.warnings());
+        warnings
     }
 
     /// Returns the prefixes that the guard would name. `root` has the sizes of all keys.
@@ -145,18 +152,20 @@ impl Limiter {
     /// Returns the figures of the file's rules by their names, and those of the guard.
     pub fn figures(&self, now_ms: u64) -> BTreeMap<String, RuleFigures> {
         let state = self.state.lock();
-        let mut all = BTreeMap::new();
-        state.ledger.add_figures(now_ms, &mut all);
-        for (name, own) in &mut all {
-            own.refused = state.refused.get(name).copied().unwrap_or(0);
+        let mut by_rule = BTreeMap::new();
+        state.ledger.add_figures(now_ms, &mut by_rule);
+        for (name, figures) in &mut by_rule {
+            figures.refused = state.refused.get(name).copied().unwrap_or(0);
         }
-        all.extend(self.guard.figures().map(|own| (GUARD_RULE.to_owned(), own)));
-        all
+        if let Some(figures) = self.guard.figures() {
+            by_rule.insert(GUARD_RULE.to_owned(), figures);
+        }
+        by_rule
     }
 }
 
 impl State {
-    /// Decides about one branch.
+    /// Checks the puts of one branch of a request against the rules: the success branch if `succeeds`. Counts a refusal.
     fn admit(
         &mut self,
         now_ms: u64,
@@ -173,8 +182,10 @@ impl State {
             key_rates: &mut self.key_rates,
         };
         let admit = |put: &_| self.ledger.admit(put, &mut ticket, &mut context);
-        if let Err(at) = visit_branch(request, succeeds, admit) {
-            let limited = self.ledger.describe(&self.ledger.accounts[at], now_ms);
+        if let Err(account_index) = visit_branch(request, succeeds, admit) {
+            let limited = self
+                .ledger
+                .describe(&self.ledger.accounts[account_index], now_ms);
             let text = limited.refusal();
             *self.refused.entry(limited.rule).or_default() += 1;
             return Err(Denial::Refused(text));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_insight::limits::{Amounts, Limited, Resource};
 
-use crate::ledger::Ledger;
+use crate::ledger::{Account, Ledger};
 
 /// Least time between two notices about one prefix in milliseconds, and the most notices of one round.
 const NOTICE_INTERVAL_MS: u64 = 600_000;
@@ -43,38 +43,42 @@ pub struct RuleFigures {
 impl Ledger {
     /// Returns the prefixes that overlap a prefix, the fullest first. The shared account of a rule is left out while it is empty.
     pub(crate) fn rows(&self, now_ms: u64, prefix: &[u8]) -> Vec<Limited> {
-        let mut accounts = Vec::from_iter(self.accounts.iter().filter(|account| {
+        let is_listed = |account: &&Account| {
             let rule = self.rule_of(account);
-            let own = account.child.as_ref().unwrap_or(&rule.head);
-            (rule.tails.is_empty() || account.used != Amounts::default())
-                && (own.starts_with(prefix) || prefix.starts_with(own))
-        }));
+            let is_unused_wildcard = !rule.tails.is_empty() && account.used == Amounts::default();
+            let account_prefix = account.child.as_ref().unwrap_or(&rule.head);
+            let overlaps = account_prefix.starts_with(prefix) || prefix.starts_with(account_prefix);
+            overlaps && !is_unused_wildcard
+        };
+        let mut accounts = Vec::from_iter(self.accounts.iter().filter(is_listed));
         accounts.sort_by_cached_key(|account| {
+            let is_at_limit = self.reached(account, now_ms).is_some();
             let per_mille = account.used.per_mille_of(self.rule_of(account).limits);
-            Reverse((self.reached(account, now_ms).is_some(), per_mille))
+            Reverse((is_at_limit, per_mille))
         });
-        let first = accounts.into_iter().take(ROWS_MAX);
-        first
+        let fullest = accounts.into_iter().take(ROWS_MAX);
+        fullest
             .map(|account| self.describe(account, now_ms))
             .collect()
     }
 
     /// Adds the figures of its rules by their names.
-    pub(crate) fn add_figures(&self, now_ms: u64, all: &mut BTreeMap<String, RuleFigures>) {
+    pub(crate) fn add_figures(&self, now_ms: u64, by_rule: &mut BTreeMap<String, RuleFigures>) {
         for rule in self.rules.all() {
-            all.entry(rule.name.clone()).or_default().is_enforced = !rule.only_warns;
+            by_rule.entry(rule.name.clone()).or_default().is_enforced = !rule.only_warns;
         }
         for account in &self.accounts {
             let rule = self.rule_of(account);
-            let Some(own) = all.get_mut(&rule.name) else {
+            let Some(figures) = by_rule.get_mut(&rule.name) else {
                 continue;
             };
-            let most = |resource| own.used.of(resource).max(account.used.of(resource));
-            own.used = Amounts::from(Resource::ALL.map(most));
-            own.limits = rule.limits;
+            let highest_usage = |resource| figures.used.of(resource).max(account.used.of(resource));
+            figures.used = Amounts::from(Resource::ALL.map(highest_usage));
+            figures.limits = rule.limits;
             if self.reached(account, now_ms).is_some() {
-                own.reached += 1;
-                own.prefix
+                figures.reached += 1;
+                figures
+                    .prefix
                     .get_or_insert_with(|| self.describe(account, now_ms).prefix);
             }
         }
@@ -83,15 +87,17 @@ impl Ledger {
     /// Returns notices about a few prefixes that are at a limit, and that the log has not named lately.
     pub(crate) fn take_notices(&mut self, now_ms: u64) -> Vec<Notice> {
         let mut notices = Vec::new();
-        for at in 0..self.accounts.len() {
-            let account = &self.accounts[at];
+        for index in 0..self.accounts.len() {
+            let account = &self.accounts[index];
             let logged_ms = account.activity.logged_ms;
-            if logged_ms.is_none_or(|ms| now_ms >= ms + NOTICE_INTERVAL_MS)
+            let was_logged_lately =
+                logged_ms.is_some_and(|logged_ms| now_ms < logged_ms + NOTICE_INTERVAL_MS);
+            if !was_logged_lately
                 && notices.len() < NOTICES_MAX
                 && self.reached(account, now_ms).is_some()
             {
                 notices.push(Notice::Reached(self.describe(account, now_ms)));
-                self.accounts[at].activity.logged_ms = Some(now_ms);
+                self.accounts[index].activity.logged_ms = Some(now_ms);
             }
         }
         notices

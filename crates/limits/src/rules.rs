@@ -37,6 +37,7 @@ pub struct Rules {
 }
 
 impl Rule {
+    /// Parses the rule at position `number` in its file, which is part of its default name. An error names the line.
     fn parse(number: usize, fields: &[Field]) -> Result<Self, String> {
         let mut rule = Self {
             name: format!("rule-{number}"),
@@ -45,25 +46,25 @@ impl Rule {
         let mut seen = BTreeSet::new();
         for (line, name, value) in fields {
             let name = name.to_lowercase().replace('_', "-");
-            let set = rule.set(&name, value);
-            set.map_err(|why| format!("line {line}: {why}"))?;
+            rule.set(&name, value)
+                .map_err(|why| format!("line {line}: {why}"))?;
             if !seen.insert(name.clone()) {
                 return Err(format!(
                     "line {line}: the rule sets {name} twice; begin each rule with \"- \""
                 ));
             }
         }
-        match seen.contains("prefix") {
-            true => Ok(rule),
-            false => Err(format!("line {}: the rule has no prefix", line_of(fields))),
+        if !seen.contains("prefix") {
+            return Err(format!("line {}: the rule has no prefix", line_of(fields)));
         }
+        Ok(rule)
     }
 
+    /// Sets the field `name` of the rule. Returns the message for the operator if the name or the value is invalid.
     fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
         let amount = |is_size| {
             amounts::parse(value, is_size).map_err(|why| format!("{name}: {value:?} {why}"))
         };
-        let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
         match name {
             "prefix" if value.contains(SUSPECT) || ["null", "~"].contains(&value) => {
                 return Err(format!(
@@ -86,11 +87,7 @@ impl Rule {
             "mode" if value.eq_ignore_ascii_case("warn") => self.only_warns = true,
             "mode" if value.eq_ignore_ascii_case("enforce") => {}
             "mode" => return Err(format!("the mode must be warn or enforce, not {value:?}")),
-            "name"
-                if (1..=NAME_CHARS_MAX).contains(&value.len()) && value.chars().all(is_plain) =>
-            {
-                value.clone_into(&mut self.name)
-            }
+            "name" if is_valid_name(value) => value.clone_into(&mut self.name),
             "name" => {
                 return Err(format!(
                     "invalid name {value:?}; use up to {NAME_CHARS_MAX} letters, digits, '-', '_' and '.'"
@@ -121,6 +118,11 @@ impl Rule {
     }
 }
 
+fn is_valid_name(name: &str) -> bool {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    (1..=NAME_CHARS_MAX).contains(&name.len()) && name.chars().all(is_allowed)
+}
+
 fn line_of(fields: &[Field]) -> u64 {
     fields.first().map_or(1, |field| field.0)
 }
@@ -149,10 +151,17 @@ impl Rules {
         Ok(Self::of(all))
     }
 
+    /// Indexes the rules for lookups by key.
     fn of(all: Vec<Rule>) -> Self {
-        let (plain, starred): (Vec<_>, Vec<_>) =
-            (0..all.len()).partition(|at| all[*at].tails.is_empty());
-        let plain = BTreeMap::from_iter(plain.into_iter().map(|at| (all[at].head.clone(), at)));
+        let mut plain = BTreeMap::new();
+        let mut starred = Vec::new();
+        for (index, rule) in all.iter().enumerate() {
+            if rule.tails.is_empty() {
+                plain.insert(rule.head.clone(), index);
+            } else {
+                starred.push(index);
+            }
+        }
         let lengths = BTreeSet::from_iter(plain.keys().map(Vec::len));
         Self {
             lengths: lengths.into_iter().rev().collect(),
@@ -166,23 +175,26 @@ impl Rules {
         &self.all
     }
 
-    /// Returns the place of the rule that matches the longest prefix of a key, and that length. In a tie, text beats a `*`, from the left.
+    /// Returns the index of the rule that matches the longest prefix of a key, and that length. In a tie, literal text beats a `*`,
+    /// from the left.
     pub(crate) fn find(&self, key: &[u8]) -> Option<(usize, usize)> {
         self.matches(key)
             .max_by_key(|&(at, len)| (len, &self.all[at].head, &self.all[at].tails))
     }
 
-    /// Returns the same for each matching rule with a `*`, and for the longest one without.
+    /// Returns the index and the matched length of each rule with a `*` that matches a key, and of the longest one without.
     pub(crate) fn matches(&self, key: &[u8]) -> impl Iterator<Item = (usize, usize)> {
-        let plain = self
-            .lengths
-            .iter()
-            .find_map(|len| Some((*self.plain.get(key.get(..*len)?)?, *len)));
-        let starred = self
-            .starred
-            .iter()
-            .filter_map(move |at| Some((*at, self.all[*at].matched(key)?)));
-        starred.chain(plain)
+        // The lengths descend, so the first match is the longest.
+        let longest_plain = self.lengths.iter().find_map(|&len| {
+            let prefix = key.get(..len)?;
+            let index = *self.plain.get(prefix)?;
+            Some((index, len))
+        });
+        let starred = self.starred.iter().filter_map(move |&index| {
+            let len = self.all[index].matched(key)?;
+            Some((index, len))
+        });
+        starred.chain(longest_plain)
     }
 
     /// Returns prefixes that do not overlap, and that have all keys with a rule.
@@ -197,15 +209,15 @@ impl Rules {
     #[must_use]
     pub fn digest(&self) -> String {
         let describe = |rule: &Rule| {
-            format!(
-                "{:?}",
-                (&rule.head, &rule.tails, rule.limits.all(), rule.only_warns)
-            )
+            let effect = (&rule.head, &rule.tails, rule.limits.all(), rule.only_warns);
+            format!("{effect:?}")
         };
-        match String::from_iter(BTreeSet::from_iter(self.all.iter().map(describe))) {
-            text if text.is_empty() => "none".to_owned(),
-            text => format!("{:08x}", crc_fast::crc32_iscsi(text.as_bytes())),
+        let sorted = BTreeSet::from_iter(self.all.iter().map(describe));
+        if sorted.is_empty() {
+            return "none".to_owned();
         }
+        let text = String::from_iter(sorted);
+        format!("{:08x}", crc_fast::crc32_iscsi(text.as_bytes()))
     }
 }
 

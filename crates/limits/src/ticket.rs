@@ -17,14 +17,12 @@ impl Pending {
         Amounts::from(self.0.each_ref().map(|sum| sum.load(Ordering::Acquire)))
     }
 
+    /// Adds the amounts to the sums if `sign` is 1, and subtracts them if it is -1.
     fn add(&self, amounts: Amounts, sign: i64) {
-        for (sum, amount) in self
-            .0
-            .iter()
-            .zip(amounts.all())
-            .filter(|(_, amount)| *amount != 0)
-        {
-            sum.fetch_add(sign * amount, Ordering::AcqRel);
+        for (sum, amount) in self.0.iter().zip(amounts.all()) {
+            if amount != 0 {
+                sum.fetch_add(sign * amount, Ordering::AcqRel);
+            }
         }
     }
 }

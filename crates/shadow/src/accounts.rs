@@ -71,62 +71,61 @@ impl Accounts {
         Ok(accounts)
     }
 
-    /// Source: etcd v3.7.1 `server/storage/schema/{auth,auth_users,auth_roles}.go`.
+    /// Adds a row of one of the auth tables. Source: etcd v3.7.1 `server/storage/schema/{auth,auth_users,auth_roles}.go`.
     fn add(&mut self, table: Table, key: Bytes, value: Bytes) -> Result<(), Error> {
         let name = String::from_utf8_lossy(&key).into_owned();
         match (table, &key[..]) {
-            (Table::AuthUsers, _) => drop(self.users.insert(name, User::decode(&*value)?)),
-            (Table::AuthRoles, _) => drop(
-                self.roles
-                    .insert(name, Role::decode(&*value)?.key_permission),
-            ),
-            (_, b"authEnabled") => self.state.is_enabled = value == [1][..],
+            (Table::AuthUsers, _) => {
+                self.users.insert(name, User::decode(&*value)?);
+            }
+            (Table::AuthRoles, _) => {
+                let role = Role::decode(&*value)?;
+                self.roles.insert(name, role.key_permission);
+            }
+            (_, b"authEnabled") => self.state.is_enabled = value[..] == [1],
             (_, b"authRevision") => {
-                self.state.revision = value[..].try_into().map_or(0, u64::from_be_bytes)
+                let big_endian = <[u8; 8]>::try_from(&value[..]).unwrap_or_default();
+                self.state.revision = u64::from_be_bytes(big_endian);
             }
             _ => {}
         }
         Ok(())
     }
 
-    /// Returns the requests after which these accounts are those of `source`. They grant nothing before they have revoked all.
+    /// Returns the requests that turn these accounts into those of `source`. All revocations come before the first grant.
     pub(crate) fn changes_to(mut self, source: &Self) -> Vec<Request> {
-        let is_kept = |name: &String, user: &User| {
-            source
-                .users
-                .get(name)
-                .is_some_and(|new| has_no_password(new) == has_no_password(user))
+        // No request changes the option `no_password`, so such a user is deleted and added again.
+        let must_delete = |name: &String, user: &mut User| match source.users.get(name) {
+            Some(source_user) => has_no_password(source_user) != has_no_password(user),
+            None => true,
         };
-        let users = Vec::from_iter(
-            self.users
-                .extract_if(.., |name, user| !is_kept(name, user))
-                .map(|(name, _)| name),
-        );
-        let roles = Vec::from_iter(
-            self.roles
-                .extract_if(.., |name, _| !source.roles.contains_key(name))
-                .map(|(name, _)| name),
-        );
-        // No store lets root go while authentication is on.
-        let stays_enabled =
-            source.state.is_enabled && users.iter().chain(&roles).all(|name| name != ROOT);
+        let deleted_users = self.users.extract_if(.., must_delete);
+        let deleted_users = Vec::from_iter(deleted_users.map(|(name, _)| name));
+        let deleted_roles = self
+            .roles
+            .extract_if(.., |name, _| !source.roles.contains_key(name));
+        let deleted_roles = Vec::from_iter(deleted_roles.map(|(name, _)| name));
+        // Deleting a role also revokes it from its users.
+        for user in self.users.values_mut() {
+            user.roles.retain(|role| !deleted_roles.contains(role));
+        }
+
+        // The root user and role can be deleted only while authentication is off.
+        let deletes_root = deleted_users
+            .iter()
+            .chain(&deleted_roles)
+            .any(|name| name == ROOT);
+        let stays_enabled = self.state.is_enabled && source.state.is_enabled && !deletes_root;
         let mut requests = Vec::new();
         if self.state.is_enabled && !stays_enabled {
             requests.push(Request::AuthDisable(pb::AuthDisableRequest {}));
         }
-        for user in self.users.values_mut() {
-            user.roles.retain(|role| !roles.contains(role));
+        for name in deleted_users {
+            requests.push(Request::AuthUserDelete(pb::AuthUserDeleteRequest { name }));
         }
-        requests.extend(
-            users
-                .into_iter()
-                .map(|name| Request::AuthUserDelete(pb::AuthUserDeleteRequest { name })),
-        );
-        requests.extend(
-            roles
-                .into_iter()
-                .map(|role| Request::AuthRoleDelete(pb::AuthRoleDeleteRequest { role })),
-        );
+        for role in deleted_roles {
+            requests.push(Request::AuthRoleDelete(pb::AuthRoleDeleteRequest { role }));
+        }
         let mut changes = Changes::default();
         for (name, new) in &source.roles {
             changes.add_role(name, self.roles.get(name), new);
@@ -135,7 +134,7 @@ impl Accounts {
             changes.add_user(name, self.users.get(name), new);
         }
         requests.extend(changes.first.into_iter().chain(changes.grants));
-        if source.state.is_enabled && !(self.state.is_enabled && stays_enabled) {
+        if source.state.is_enabled && !stays_enabled {
             requests.push(Request::AuthEnable(pb::AuthEnableRequest {}));
         }
         requests
@@ -150,53 +149,47 @@ struct Changes {
 }
 
 impl Changes {
+    /// Adds the requests that change the permissions of a role from `old` to `new`. `old` is `None` if the role must be created.
     fn add_role(&mut self, name: &str, old: Option<&Vec<Permission>>, new: &[Permission]) {
         if old.is_none() {
-            self.first
-                .push(Request::AuthRoleAdd(pb::AuthRoleAddRequest {
-                    name: name.to_owned(),
-                }));
+            let add = pb::AuthRoleAddRequest {
+                name: name.to_owned(),
+            };
+            self.first.push(Request::AuthRoleAdd(add));
         }
-        let old = old.map_or(&[][..], Vec::as_slice);
-        let set = |all: &[Permission]| {
-            BTreeSet::from_iter(
-                all.iter()
-                    .map(|p| (p.key.clone(), p.range_end.clone(), p.perm_type)),
-            )
-        };
-        let mut old = set(old);
-        let new = set(new);
-        let revoked = BTreeSet::from_iter(
-            old.difference(&new)
-                .map(|(key, end, _)| (key.clone(), end.clone())),
-        );
-        // A revocation takes all permissions for its range.
-        old.retain(|(key, end, _)| !revoked.contains(&(key.clone(), end.clone())));
-        self.first
-            .extend(revoked.into_iter().map(|(key, range_end)| {
-                Request::AuthRoleRevokePermission(pb::AuthRoleRevokePermissionRequest {
-                    role: name.to_owned(),
+        let mut old = old.map(|old| permission_set(old)).unwrap_or_default();
+        let new = permission_set(new);
+        let mut revoked_ranges = BTreeSet::new();
+        for (key, range_end, _) in old.difference(&new) {
+            revoked_ranges.insert((key.clone(), range_end.clone()));
+        }
+        // A revocation removes all permissions for its range, so those that stay must be granted again.
+        old.retain(|(key, range_end, _)| {
+            !revoked_ranges.contains(&(key.clone(), range_end.clone()))
+        });
+        for (key, range_end) in revoked_ranges {
+            let revoke = pb::AuthRoleRevokePermissionRequest {
+                role: name.to_owned(),
+                key,
+                range_end,
+            };
+            self.first.push(Request::AuthRoleRevokePermission(revoke));
+        }
+        for (key, range_end, perm_type) in new.difference(&old).cloned() {
+            let grant = pb::AuthRoleGrantPermissionRequest {
+                name: name.to_owned(),
+                perm: Some(Permission {
+                    perm_type,
                     key,
                     range_end,
-                })
-            }));
-        self.grants.extend(
-            new.difference(&old)
-                .cloned()
-                .map(|(key, range_end, perm_type)| {
-                    let perm = Some(Permission {
-                        perm_type,
-                        key,
-                        range_end,
-                    });
-                    Request::AuthRoleGrantPermission(pb::AuthRoleGrantPermissionRequest {
-                        name: name.to_owned(),
-                        perm,
-                    })
                 }),
-        );
+            };
+            self.grants.push(Request::AuthRoleGrantPermission(grant));
+        }
     }
 
+    /// Adds the requests that change the password and the roles of a user from `old` to `new`. `old` is `None` if the user must be
+    /// created.
     fn add_user(&mut self, name: &str, old: Option<&User>, new: &User) {
         let hashed_password = STANDARD.encode(&new.password);
         match old {
@@ -219,21 +212,29 @@ impl Changes {
             }
             Some(_) => {}
         }
-        let old = BTreeSet::from_iter(old.iter().flat_map(|user| &user.roles));
-        let new = BTreeSet::from_iter(&new.roles);
-        self.first.extend(old.difference(&new).map(|role| {
-            Request::AuthUserRevokeRole(pb::AuthUserRevokeRoleRequest {
+        let old_roles = BTreeSet::from_iter(old.iter().flat_map(|user| &user.roles));
+        let new_roles = BTreeSet::from_iter(&new.roles);
+        for &role in old_roles.difference(&new_roles) {
+            let revoke = pb::AuthUserRevokeRoleRequest {
                 name: name.to_owned(),
-                role: (*role).clone(),
-            })
-        }));
-        self.grants.extend(new.difference(&old).map(|role| {
-            Request::AuthUserGrantRole(pb::AuthUserGrantRoleRequest {
+                role: role.clone(),
+            };
+            self.first.push(Request::AuthUserRevokeRole(revoke));
+        }
+        for &role in new_roles.difference(&old_roles) {
+            let grant = pb::AuthUserGrantRoleRequest {
                 user: name.to_owned(),
-                role: (*role).clone(),
-            })
-        }));
+                role: role.clone(),
+            };
+            self.grants.push(Request::AuthUserGrantRole(grant));
+        }
     }
+}
+
+/// Returns the permissions as an ordered set of key, range end and type.
+fn permission_set(permissions: &[Permission]) -> BTreeSet<(Bytes, Bytes, i32)> {
+    let as_tuple = |perm: &Permission| (perm.key.clone(), perm.range_end.clone(), perm.perm_type);
+    permissions.iter().map(as_tuple).collect()
 }
 
 fn has_no_password(user: &User) -> bool {

@@ -19,21 +19,25 @@ pub(crate) struct Compactions {
 }
 
 impl Compactions {
-    /// Returns the revision to ask for, if a search begins. The copy is compacted at `own`, and the source has reached `newest`.
-    pub(crate) fn begin(&mut self, now_ms: u64, own: i64, newest: i64) -> Option<i64> {
-        self.pace.begin(now_ms).then(|| {
-            self.low = self.found.unwrap_or(own).max(own);
-            self.high = newest;
-            self.asked = self.low.max(1);
-            self.asked
-        })
+    /// Begins a search if one is due, and returns the first revision to read. The copy is compacted at `copy_compacted`, and the
+    /// source has reached the revision `newest`.
+    pub(crate) fn begin(&mut self, now_ms: u64, copy_compacted: i64, newest: i64) -> Option<i64> {
+        if !self.pace.begin(now_ms) {
+            return None;
+        }
+        self.low = self.found.unwrap_or(copy_compacted).max(copy_compacted);
+        self.high = newest;
+        // If the source has not compacted since, this one read ends the search.
+        self.asked = self.low.max(1);
+        Some(self.asked)
     }
 
-    /// Takes the response. Returns the next revision to ask for.
+    /// Handles the result of the last read. Returns the next revision to read, or `None` if the search is over.
     pub(crate) fn handle_reply(&mut self, now_ms: u64, is_compacted: bool) -> Option<i64> {
-        match is_compacted {
-            true => self.low = self.asked.saturating_add(1),
-            false => self.high = self.asked,
+        if is_compacted {
+            self.low = self.asked.saturating_add(1);
+        } else {
+            self.high = self.asked;
         }
         if self.low.max(1) < self.high {
             self.asked = self.low.midpoint(self.high);

@@ -59,13 +59,16 @@ impl Comparison {
         begins
     }
 
+    /// Stores the source's hash, for which the copy then waits. Aborts the comparison if the responding member is behind the copy.
     pub(crate) fn handle_reply(&mut self, now_ms: u64, reply: HashKvResponse) {
         // etcd 3.5 names the revision of its hash only in the header.
         let revision = match reply.hash_revision {
             0 => reply.header.unwrap_or_default().revision,
             revision => revision,
         };
-        if !matches!(self.step, Step::Asking(least) if revision >= least) {
+        let is_usable =
+            matches!(self.step, Step::Asking(copy_revision) if revision >= copy_revision);
+        if !is_usable {
             return self.abort(now_ms);
         }
         self.step = Step::Waiting(HashKv {
@@ -76,7 +79,8 @@ impl Comparison {
         });
     }
 
-    /// Returns the revision at which the copy should be compacted. During a comparison that is not the one that was `found` last.
+    /// Returns the revision at which the copy should be compacted. That is normally the source's compact revision that was `found`
+    /// last. During a comparison, the copy may be compacted only to match the source's hash.
     pub(crate) fn compaction(&self, found: Option<i64>) -> Option<i64> {
         match self.step {
             Step::Idle => found,
@@ -85,40 +89,54 @@ impl Comparison {
         }
     }
 
-    /// Returns the revision at which the copy is hashed, if it has now reached the source's hash.
+    /// Begins hashing the copy if it has reached the revisions of the source's hash. Returns the revision to hash at, which is 0
+    /// for the current one.
     pub(crate) fn begin_own(&mut self, copy: &Reader) -> Option<i64> {
-        let Step::Waiting(theirs) = self.step else {
+        let Step::Waiting(source_hash) = self.step else {
             return None;
         };
-        let is_reached = copy.current_revision() >= theirs.hash_revision
-            && copy.compact_revision() >= theirs.compact_revision;
-        is_reached.then(|| {
-            self.step = Step::Hashing(theirs);
-            // For its compact revision the copy would respond with the hash from that compaction, too.
-            match theirs.hash_revision > copy.compact_revision() {
-                true => theirs.hash_revision,
-                false => 0,
-            }
-        })
+        let is_reached = copy.current_revision() >= source_hash.hash_revision
+            && copy.compact_revision() >= source_hash.compact_revision;
+        if !is_reached {
+            return None;
+        }
+        self.step = Step::Hashing(source_hash);
+        // For its compact revision the copy would respond with the hash from that compaction, too.
+        if source_hash.hash_revision > copy.compact_revision() {
+            Some(source_hash.hash_revision)
+        } else {
+            Some(0)
+        }
     }
 
-    pub(crate) fn handle_own(&mut self, now_ms: u64, own: Option<HashKv>) -> Option<Outcome> {
-        let Step::Hashing(theirs) = self.step else {
+    /// Compares the copy's hash, which is `None` if hashing failed, with that of the source. Returns `None` if the two cannot be
+    /// compared, or if a difference is not confirmed yet.
+    pub(crate) fn handle_own(&mut self, now_ms: u64, copy_hash: Option<HashKv>) -> Option<Outcome> {
+        let Step::Hashing(source_hash) = self.step else {
             return None;
         };
         // A compaction at revision 1 removes nothing, and no read shows it.
-        let place = |hash: &HashKv| (hash.hash_revision, hash.compact_revision.max(1));
-        let own = own.filter(|own| place(own) == place(&theirs));
-        if own.is_some_and(|own| own.hash == theirs.hash) {
+        let revisions = |hash: &HashKv| (hash.hash_revision, hash.compact_revision.max(1));
+        let comparable = copy_hash.filter(|hash| revisions(hash) == revisions(&source_hash));
+        let Some(copy_hash) = comparable else {
+            self.abort(now_ms);
+            return None;
+        };
+        if copy_hash.hash == source_hash.hash {
             self.step = Step::Idle;
             self.differed = None;
             self.pace.finish(now_ms, self.interval_ms);
-            return Some(Outcome::Equal(theirs.hash_revision));
+            return Some(Outcome::Equal(source_hash.hash_revision));
         }
         self.abort(now_ms);
-        let earlier = own.and_then(|_| self.differed.replace(theirs))?;
-        let is_confirmed = earlier.hash == theirs.hash || place(&earlier) != place(&theirs);
-        is_confirmed.then_some(Outcome::Different(theirs.hash_revision))
+        let earlier = self.differed.replace(source_hash)?;
+        // A source that reports two hashes for the same revisions is still compacting.
+        let is_source_unstable =
+            revisions(&earlier) == revisions(&source_hash) && earlier.hash != source_hash.hash;
+        if is_source_unstable {
+            return None;
+        }
+        Some(Outcome::Different(source_hash.hash_revision))
     }
 
     pub(crate) fn abort(&mut self, now_ms: u64) {

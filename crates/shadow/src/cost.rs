@@ -11,14 +11,14 @@ const GROWTH_BYTES_MIN: i64 = 256 << 10;
 /// Returns the size in use at which a snapshot of the source is abandoned: half-way from its present size to its quota.
 #[must_use]
 pub fn snapshot_size_limit(used_bytes: i64, quota_bytes: Option<i64>) -> i64 {
-    let usual = USUAL_QUOTAS.into_iter().find(|quota| *quota > used_bytes);
-    let quota = quota_bytes
-        .filter(|bytes| *bytes != 0)
-        .or(usual)
-        .filter(|bytes| *bytes > 0);
-    used_bytes
-        .midpoint(quota.unwrap_or(i64::MAX))
-        .max(used_bytes.saturating_add(GROWTH_BYTES_MIN))
+    let quota_bytes = match quota_bytes {
+        // The source does not report its quota, so the next usual one is assumed.
+        None | Some(0) => USUAL_QUOTAS.into_iter().find(|quota| *quota > used_bytes),
+        Some(bytes) if bytes < 0 => None,
+        Some(bytes) => Some(bytes),
+    };
+    let half_way = used_bytes.midpoint(quota_bytes.unwrap_or(i64::MAX));
+    half_way.max(used_bytes.saturating_add(GROWTH_BYTES_MIN))
 }
 
 /// Returns true if a snapshot costs the source less than the replay of `gap` revisions. It now has `source_bytes` in use.
@@ -35,13 +35,12 @@ pub(crate) fn is_snapshot_cheaper(
 ) -> bool {
     let has_grown = record.source_bytes > 0
         && source_bytes.saturating_sub(record.source_bytes) > REPLAY_BYTES_MAX;
-    // The gap of a new copy may still grow while it is replayed.
-    let margin = if record.complete_unix_ms <= record.copied_unix_ms {
-        2
-    } else {
-        1
-    };
-    (gap > gap_max || has_grown) && gap / margin > record.copy_gap.unwrap_or(0)
+    // The gap of a new copy may still grow while it is replayed, so it must double to justify another snapshot.
+    let is_new_copy = record.complete_unix_ms <= record.copied_unix_ms;
+    let margin = if is_new_copy { 2 } else { 1 };
+    let is_replay_costly = gap > gap_max || has_grown;
+    let would_shrink_gap = gap / margin > record.copy_gap.unwrap_or(0);
+    is_replay_costly && would_shrink_gap
 }
 
 #[cfg(test)]

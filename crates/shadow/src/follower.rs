@@ -231,6 +231,7 @@ impl Follower {
         &self.source
     }
 
+    /// Passes the response to a call to the job that made the call.
     fn handle_reply(&mut self, reply: Reply) {
         let now_ms = self.now.ms;
         match reply {
@@ -253,19 +254,18 @@ impl Follower {
         }
     }
 
-    /// Stores the record at once, unless only its time has changed.
+    /// Stores the record, before all other actions, if it has changed. A change of only `complete_unix_ms` is stored once in
+    /// [`STORE_INTERVAL_MS`].
     fn store_when_due(&mut self) {
-        let (stored, stored_ms) = &mut self.stored;
+        let (stored, stored_ms) = &self.stored;
         let complete_unix_ms = self.record.complete_unix_ms;
-        let is_due = self.now.ms >= *stored_ms + STORE_INTERVAL_MS
+        let is_time_due = self.now.ms >= *stored_ms + STORE_INTERVAL_MS
             && stored.complete_unix_ms != complete_unix_ms;
-        if is_due
-            || self.record
-                != (Record {
-                    complete_unix_ms,
-                    ..stored.clone()
-                })
-        {
+        let with_new_time = || Record {
+            complete_unix_ms,
+            ..stored.clone()
+        };
+        if is_time_due || self.record != with_new_time() {
             self.stored = (self.record.clone(), self.now.ms);
             self.actions.insert(0, Action::Store(self.record.clone()));
         }

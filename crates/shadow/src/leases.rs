@@ -44,9 +44,12 @@ pub fn stored_leases(backend: &Backend) -> Result<BTreeMap<i64, i64>, Error> {
     let rows = backend
         .read()?
         .scan(Table::Lease, Bound::Unbounded, usize::MAX)?;
-    rows.into_iter()
-        .map(|(_, row)| Ok(leasepb::Lease::decode(row).map(|lease| (lease.id, lease.ttl))?))
-        .collect()
+    let mut ttls = BTreeMap::new();
+    for (_, row) in rows {
+        let lease = leasepb::Lease::decode(row)?;
+        ttls.insert(lease.id, lease.ttl);
+    }
+    Ok(ttls)
 }
 
 impl Leases {
@@ -71,49 +74,66 @@ impl Leases {
         is_usable
     }
 
-    /// Does the same for each of several leases.
+    /// Calls [`Self::want`] for each of the leases. Returns true if all are usable.
     pub(crate) fn want_all<'a>(&mut self, ids: impl IntoIterator<Item = &'a i64>) -> bool {
-        ids.into_iter().fold(true, |all, id| self.want(*id) & all)
+        let mut are_all_usable = true;
+        for id in ids {
+            are_all_usable &= self.want(*id);
+        }
+        are_all_usable
     }
 
     fn is_usable(&self, id: i64) -> bool {
         self.held.contains_key(&id) || self.known.contains_key(&id)
     }
 
-    /// Returns the next lease to ask for.
+    /// Returns the next lease whose TTL is requested from the source: first doubted ones, then those that puts need, then listed
+    /// ones. Returns `None` if there is none, or too many requests are open.
     pub(crate) fn next_question(&mut self) -> Option<i64> {
         while self.asked.len() < ASKED_MAX {
-            let doubted = self.doubted.pop();
-            let id = doubted
-                .or_else(|| self.for_keys.pop_front())
-                .or_else(|| self.listed.pop())?;
-            if (doubted.is_some() || !self.is_usable(id)) && self.asked.insert(id) {
+            let id = match self.doubted.pop() {
+                Some(id) => id,
+                None => {
+                    let id = self.for_keys.pop_front().or_else(|| self.listed.pop())?;
+                    if self.is_usable(id) {
+                        continue;
+                    }
+                    id
+                }
+            };
+            let is_new_question = self.asked.insert(id);
+            if is_new_question {
                 return Some(id);
             }
         }
         None
     }
 
-    /// Takes the TTL that the source has for a lease. Returns false if the copy has another one, unless it has raised it to its least TTL.
+    /// Handles the TTL that the source has for a lease, which is not positive if the lease has ended there. Returns false if the
+    /// copy has the lease with another TTL. TTLs below `min_ttl_s` count as equal, because the copy raises them to that.
     pub(crate) fn handle_ttl(&mut self, id: i64, ttl_s: i64, min_ttl_s: i64) -> bool {
         self.wanted.remove(&id);
-        let held = self.held.get(&id);
-        if self.asked.remove(&id) && held.is_none() {
-            self.known
-                .insert(id, if ttl_s > 0 { ttl_s } else { ENDED_TTL_S });
+        let was_asked = self.asked.remove(&id);
+        let has_ended = ttl_s <= 0;
+        if let Some(&held_ttl_s) = self.held.get(&id) {
+            return has_ended || held_ttl_s.max(min_ttl_s) == ttl_s.max(min_ttl_s);
         }
-        ttl_s <= 0 || held.is_none_or(|held| min_ttl_s.max(*held) == min_ttl_s.max(ttl_s))
+        if was_asked {
+            self.known
+                .insert(id, if has_ended { ENDED_TTL_S } else { ttl_s });
+        }
+        true
     }
 
+    /// Compares the source's list of leases with those of the copy. Records which have ended, and which the copy lacks.
     pub(crate) fn handle_list(&mut self, ids: Vec<i64>) {
-        let mut listed = BTreeSet::from_iter(ids.into_iter().filter(|id| *id != 0));
-        self.ended = self
-            .held
-            .keys()
-            .copied()
-            .filter(|id| !listed.remove(id))
-            .collect();
-        self.listed = listed.into_iter().collect();
+        let source_ids = BTreeSet::from_iter(ids.into_iter().filter(|id| *id != 0));
+        let ended = self.held.keys().filter(|id| !source_ids.contains(id));
+        self.ended = ended.copied().collect();
+        let missing = source_ids
+            .into_iter()
+            .filter(|id| !self.held.contains_key(id));
+        self.listed = missing.collect();
     }
 
     /// Forgets the questions, whose connection has ended.
@@ -127,6 +147,7 @@ impl Leases {
         };
     }
 
+    /// Returns the grants of all leases whose TTL has become known. They count as held from now on.
     pub(crate) fn take_grants(&mut self) -> Vec<Request> {
         self.held.extend(&self.known);
         let grant = |(id, ttl)| Request::LeaseGrant(pb::LeaseGrantRequest { id, ttl });

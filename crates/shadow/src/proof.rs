@@ -57,13 +57,12 @@ impl Origin {
         })
     }
 
-    /// Fails with the reason if a history cannot lead from here to `later`, because each revision needs an entry.
+    /// Checks that the source can have advanced from this position to `later`: each new revision needs a log entry. Returns the
+    /// reason otherwise.
     pub(crate) fn check_leads_to(self, later: Self) -> Result<(), String> {
-        let entries = later
-            .revision
-            .abs_diff(self.revision)
-            .saturating_sub(STATUS_SKEW_MAX);
-        if later.revision > self.revision && later.index < self.index.saturating_add(entries) {
+        let new_revisions = later.revision.abs_diff(self.revision);
+        let entries_min = new_revisions.saturating_sub(STATUS_SKEW_MAX);
+        if later.revision > self.revision && later.index < self.index.saturating_add(entries_min) {
             return Err(format!(
                 "the source was restored: it reports revision {} at Raft index {}, but earlier reported revision {} at index {}",
                 later.revision, later.index, self.revision, self.index
@@ -96,56 +95,67 @@ fn first_key(copy: &Reader, request: &RangeRequest) -> Result<Option<KeyValue>, 
 /// # Errors
 /// [`Error::Early`]; one of the two cannot be read.
 pub fn judge(image: &ImageReader, origin: Origin, copy: &Reader) -> Result<Verdict, Error> {
-    let place = Origin::of(image)?;
-    let own = copy.current_revision();
-    let scheduled = compact_revision(image, SCHEDULED_COMPACTION)?;
-    let finished = compact_revision(image, FINISHED_COMPACTION)?;
-    if let Err(reason) = origin.check_leads_to(place) {
+    let position = Origin::of(image)?;
+    let copy_revision = copy.current_revision();
+    let scheduled_compaction = compact_revision(image, SCHEDULED_COMPACTION)?;
+    let finished_compaction = compact_revision(image, FINISHED_COMPACTION)?;
+    if let Err(reason) = origin.check_leads_to(position) {
         return Ok(Verdict::Differs(reason));
     }
-    let is_behind = place.revision < own || finished < copy.compact_revision();
-    let is_compacting = finished < own && own < scheduled;
+    let is_behind =
+        position.revision < copy_revision || finished_compaction < copy.compact_revision();
+    let is_compacting = finished_compaction < copy_revision && copy_revision < scheduled_compaction;
     if is_behind || is_compacting {
         return Err(Error::Early);
     }
-    let mut unseen = newest_key(copy)?.filter(|_| finished < own);
+    // Unless the snapshot is compacted up to the copy's revision, it must contain the copy's newest key.
+    let mut missing_newest = newest_key(copy)?.filter(|_| finished_compaction < copy_revision);
     for row in image.rows(Table::Key.name().as_bytes()) {
         let (key, record) = row?;
-        let Some((_, false)) = Revision::from_table_key(&key) else {
+        let is_put = Revision::from_table_key(&key).is_some_and(|(_, is_tombstone)| !is_tombstone);
+        if !is_put {
             continue;
-        };
+        }
         let kv = KeyValue::decode(record)?;
-        unseen.take_if(|newest| *newest == kv);
-        if !agrees(&kv, finished, copy)? {
-            return Ok(Verdict::Differs(other_data(kv.mod_revision.min(own))));
+        if missing_newest.as_ref() == Some(&kv) {
+            missing_newest = None;
+        }
+        if !agrees(&kv, finished_compaction, copy)? {
+            return Ok(Verdict::Differs(other_data(
+                kv.mod_revision.min(copy_revision),
+            )));
         }
     }
-    Ok(unseen.map_or(Verdict::Continues, |kv| {
-        Verdict::Differs(other_data(kv.mod_revision))
-    }))
+    match missing_newest {
+        Some(kv) => Ok(Verdict::Differs(other_data(kv.mod_revision))),
+        None => Ok(Verdict::Continues),
+    }
 }
 
 /// Returns false if a row of a snapshot that is compacted at `compacted` contradicts the copy.
 fn agrees(kv: &KeyValue, compacted: i64, copy: &Reader) -> Result<bool, Error> {
-    let own = copy.current_revision();
-    let revision = match kv.mod_revision {
-        _ if kv.key.is_empty() || kv.create_revision > own => return Ok(true),
-        written if written > own => own,
+    let copy_revision = copy.current_revision();
+    if kv.key.is_empty() || kv.create_revision > copy_revision {
+        return Ok(true);
+    }
+    let is_newer_than_copy = kv.mod_revision > copy_revision;
+    let revision = if is_newer_than_copy {
+        // The row must be a later version of the key that the copy has now.
+        copy_revision
+    } else if kv.mod_revision <= compacted {
         // A row that has outlasted a compaction was current at each revision up to that.
-        written if written <= compacted => compacted.min(own),
-        _ => return Ok(true),
+        compacted.min(copy_revision)
+    } else {
+        return Ok(true);
     };
     let request = RangeRequest {
         key: kv.key.clone(),
         revision,
-        keys_only: kv.mod_revision > own,
+        keys_only: is_newer_than_copy,
         ..RangeRequest::default()
     };
-    Ok(can_follow(
-        first_key(copy, &request)?.as_ref(),
-        revision,
-        kv,
-    ))
+    let in_copy = first_key(copy, &request)?;
+    Ok(can_follow(in_copy.as_ref(), revision, kv))
 }
 
 pub(crate) fn other_data(revision: i64) -> String {

@@ -113,6 +113,7 @@ impl Queue {
         Ok(())
     }
 
+    /// Queues the partial revision as a whole one, unless it has no events, and begins the next.
     fn finish_revision(&mut self) {
         if !self.partial.events.is_empty() {
             let next = Revision {
@@ -129,10 +130,9 @@ impl Queue {
 /// Returns the type and the key of an event, unless it is malformed.
 pub(crate) fn decode(event: &Bytes) -> Option<(EventType, KeyValue)> {
     let event = <Event as prost::Message>::decode(event.clone()).ok()?;
-    Some((
-        event.r#type.try_into().ok()?,
-        event.kv.filter(|kv| !kv.key.is_empty())?,
-    ))
+    let kind = EventType::try_from(event.r#type).ok()?;
+    let kv = event.kv.filter(|kv| !kv.key.is_empty())?;
+    Some((kind, kv))
 }
 
 #[cfg(test)]

@@ -29,29 +29,38 @@ pub(crate) struct Scheduler {
 }
 
 impl Scheduler {
-    /// Returns true if a read begins now: the source has rested, and then `is_due` returns true.
+    /// Begins a read and returns true, if none is running, the source has rested, and `is_due` returns true. `is_due` is called
+    /// last, so it may start the caller's own round.
     pub(crate) fn begin(
         &mut self,
         now_ms: u64,
         read: CostlyRead,
         is_due: impl FnOnce() -> bool,
     ) -> bool {
-        let is_urgent = self.is_hurried || matches!(read, CostlyRead::Replay | CostlyRead::Copy);
-        let has_rested = self.took_ms.is_some_and(|took_ms| {
-            let rest_ms = if is_urgent {
-                took_ms.min(SHORT_REST_MS_MAX)
-            } else {
-                took_ms * REST_FACTOR
-            };
-            now_ms >= self.begun_ms + took_ms + rest_ms
-        });
-        let begins = (self.last.is_none() || has_rested) && is_due();
+        if self.last.is_some() && !self.has_rested(now_ms, read) {
+            return false;
+        }
+        let begins = is_due();
         if begins {
             self.last = Some(read);
             self.begun_ms = now_ms;
             self.took_ms = None;
         }
         begins
+    }
+
+    /// Returns true if the last read has ended, and the source has rested long enough for the `next` one.
+    fn has_rested(&self, now_ms: u64, next: CostlyRead) -> bool {
+        let Some(took_ms) = self.took_ms else {
+            return false;
+        };
+        let is_urgent = self.is_hurried || matches!(next, CostlyRead::Replay | CostlyRead::Copy);
+        let rest_ms = if is_urgent {
+            took_ms.min(SHORT_REST_MS_MAX)
+        } else {
+            took_ms * REST_FACTOR
+        };
+        now_ms >= self.begun_ms + took_ms + rest_ms
     }
 
     /// Ends a read if it runs.

@@ -25,6 +25,8 @@ impl Revision {
         self.events.len() > PLAIN_EVENTS_MAX
     }
 
+    /// Builds the transaction that repeats this revision on the copy. Its first event also provides the compare and the read that
+    /// guard the transaction.
     pub(crate) fn into_txn(self, copy: &Reader) -> pb::TxnRequest {
         let mut builder = Builder {
             copy: self.needs_copy().then_some(copy),
@@ -36,16 +38,20 @@ impl Revision {
         for (kind, kv) in self.events.iter().filter_map(decode) {
             if compare.is_empty() {
                 compare.push(version_before(kind, &kv));
+                let previous_revision_read = pb::RangeRequest {
+                    key: kv.key.clone(),
+                    revision: self.main - 1,
+                    count_only: true,
+                    ..pb::RangeRequest::default()
+                };
                 builder
                     .operations
-                    .push(Operation::RequestRange(pb::RangeRequest {
-                        key: kv.key.clone(),
-                        revision: self.main - 1,
-                        count_only: true,
-                        ..pb::RangeRequest::default()
-                    }));
+                    .push(Operation::RequestRange(previous_revision_read));
             }
-            if kind == EventType::Put || deleted.last().is_some_and(|last| *last >= kv.key) {
+            // Deletions are collected while their keys ascend, so that they can become ranges.
+            let ends_run =
+                kind == EventType::Put || deleted.last().is_some_and(|last| *last >= kv.key);
+            if ends_run {
                 builder.delete(&std::mem::take(&mut deleted));
             }
             match kind {
@@ -68,7 +74,8 @@ impl Revision {
     }
 }
 
-/// Returns the compare that a key has the version from which this event leads on.
+/// Returns a compare that holds if the key is in the state before this event: at the previous version for a put, and existing for
+/// a deletion.
 fn version_before(kind: EventType, kv: &KeyValue) -> pb::Compare {
     let (result, version) = match kind {
         EventType::Put => (CompareResult::Equal, kv.version.saturating_sub(1)),
@@ -91,8 +98,11 @@ struct Builder<'a> {
 }
 
 impl Builder<'_> {
+    /// Adds a put. If deletions are joined, remembers its key, which no later range may cover.
     fn put(&mut self, kv: KeyValue) {
-        self.put_keys.extend(self.copy.map(|_| kv.key.clone()));
+        if self.copy.is_some() {
+            self.put_keys.insert(kv.key.clone());
+        }
         self.operations.push(Operation::RequestPut(pb::PutRequest {
             key: kv.key,
             value: kv.value,
@@ -101,7 +111,8 @@ impl Builder<'_> {
         }));
     }
 
-    /// Deletes ascending keys, as ranges where no other key lies between them.
+    /// Adds the deletion of ascending keys. Many keys become one range if no other key lies between them; otherwise each half is
+    /// tried again.
     fn delete(&mut self, keys: &[Bytes]) {
         let delete = |key: &Bytes, range_end| {
             Operation::RequestDeleteRange(pb::DeleteRangeRequest {
@@ -110,26 +121,28 @@ impl Builder<'_> {
                 prev_kv: false,
             })
         };
-        let Some(copy) = self.copy.filter(|_| keys.len() >= RANGE_KEYS_MIN) else {
-            return self
-                .operations
-                .extend(keys.iter().map(|key| delete(key, Bytes::new())));
+        let copy = match self.copy {
+            Some(copy) if keys.len() >= RANGE_KEYS_MIN => copy,
+            _ => {
+                let single_deletions = keys.iter().map(|key| delete(key, Bytes::new()));
+                return self.operations.extend(single_deletions);
+            }
         };
-        let all = pb::RangeRequest {
+        let last_key = &keys[keys.len() - 1];
+        let span = pb::RangeRequest {
             key: keys[0].clone(),
-            range_end: [&keys[keys.len() - 1][..], &[0]].concat().into(),
+            range_end: [&last_key[..], &[0]].concat().into(),
             count_only: true,
             ..pb::RangeRequest::default()
         };
-        let count = copy
-            .range(&all)
-            .ok()
-            .and_then(|found| usize::try_from(found.count).ok());
-        let mut puts = self.put_keys.range::<Bytes, _>(&all.key..&all.range_end);
-        if count == Some(keys.len()) && puts.next().is_none() {
+        let stored = copy.range(&span);
+        let has_only_these_keys =
+            stored.is_ok_and(|stored| usize::try_from(stored.count) == Ok(keys.len()));
+        let mut puts_in_span = self.put_keys.range::<Bytes, _>(&span.key..&span.range_end);
+        if has_only_these_keys && puts_in_span.next().is_none() {
             return self
                 .operations
-                .push(delete(&all.key, all.range_end.clone()));
+                .push(delete(&span.key, span.range_end.clone()));
         }
         let (first, second) = keys.split_at(keys.len() / 2);
         self.delete(first);

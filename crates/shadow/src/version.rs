@@ -22,12 +22,12 @@ pub fn check_version(status: &StatusResponse) -> Result<(), String> {
 
 /// Returns the cluster version that the copy should have, if the status shows it.
 pub(crate) fn cluster_version(status: &StatusResponse) -> Option<Version> {
-    let server = || Version::parse(&status.version).filter(|version| *version == OLDEST);
-    Some(
-        Version::parse(&status.storage_version)
-            .or_else(server)?
-            .min(COPY_VERSION_MAX),
-    )
+    let version = match Version::parse(&status.storage_version) {
+        Some(storage_version) => storage_version,
+        // Only the oldest supported source has no storage version.
+        None => Version::parse(&status.version).filter(|version| *version == OLDEST)?,
+    };
+    Some(version.min(COPY_VERSION_MAX))
 }
 
 #[cfg(test)]

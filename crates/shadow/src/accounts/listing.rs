@@ -37,8 +37,10 @@ impl Accounts {
         }
     }
 
-    /// Returns the listed accounts with the passwords of these earlier ones, and true if those are proven to be current. New users
-    /// are left out. Without that proof, so are new grants, which an old password must not get.
+    /// Combines a listing, which has no passwords, with the passwords of these earlier accounts. `has_passwords` is true if those
+    /// were all current. Returns the new accounts, and true if their passwords are proven to be current still.
+    ///
+    /// New users are left out. Without that proof, so are new grants, because an outdated password must not gain rights.
     pub(crate) fn updated(self, listing: Listing, has_passwords: bool) -> (Self, bool) {
         let Listing {
             state,
@@ -51,25 +53,31 @@ impl Accounts {
             *permissions = self.roles.get(ROOT).cloned().unwrap_or_default();
         }
         let has_all_users = users.keys().all(|name| self.users.contains_key(name));
-        let users = BTreeMap::from_iter(users.into_iter().filter_map(|(name, mut granted)| {
+        let mut known_users = BTreeMap::new();
+        for (name, mut granted) in users {
+            let Some(earlier) = self.users.get(&name) else {
+                continue;
+            };
             granted.retain(|role| role == ROOT || roles.contains_key(role));
             let user = User {
                 roles: granted,
-                ..self.users.get(&name)?.clone()
+                ..earlier.clone()
             };
-            Some((name, user))
-        }));
+            known_users.insert(name, user);
+        }
         let mut updated = Self {
             state,
-            users,
+            users: known_users,
             roles,
         };
-        let explained = self
+        // If the visible changes explain the whole rise of the auth revision, no password has changed.
+        let visible_changes = self.clone().changes_to(&updated);
+        let explained_revision = self
             .state
             .revision
-            .saturating_add(least_changes(&self.clone().changes_to(&updated)));
+            .saturating_add(least_changes(&visible_changes));
         let is_complete =
-            has_passwords && is_consistent && has_all_users && explained == state.revision;
+            has_passwords && is_consistent && has_all_users && explained_revision == state.revision;
         if !is_complete {
             updated.keep_grants_of(&self);
         }
@@ -83,44 +91,57 @@ impl Accounts {
                 .retain(|role| earlier.users[name].roles.contains(role));
         }
         for (name, permissions) in &mut self.roles {
-            permissions.retain(|one| earlier.roles.get(name).is_none_or(|old| old.contains(one)));
+            // A new role keeps its permissions, because no user is granted it.
+            if let Some(earlier_permissions) = earlier.roles.get(name) {
+                permissions.retain(|permission| earlier_permissions.contains(permission));
+            }
         }
+        // Authentication cannot be turned on before the root user has the root role.
         let has_root = self
             .users
             .get(ROOT)
             .is_some_and(|user| user.roles.iter().any(|role| role == ROOT));
-        self.state.is_enabled &= earlier.state.is_enabled || has_root;
+        if !earlier.state.is_enabled && !has_root {
+            self.state.is_enabled = false;
+        }
     }
 }
 
-/// Returns a lower bound for the number of changes that have the effect of some requests.
+/// Returns a lower bound for the number of auth revisions that the source needed to achieve the effect of these requests.
 fn least_changes(requests: &[Request]) -> u64 {
-    let granted = BTreeSet::from_iter(requests.iter().filter_map(|request| {
-        match request {
-            Request::AuthRoleGrantPermission(grant) => grant
-                .perm
-                .as_ref()
-                .map(|perm| (&grant.name, &perm.key, &perm.range_end)),
-            _ => None,
+    let mut granted_ranges = BTreeSet::new();
+    for request in requests {
+        if let Request::AuthRoleGrantPermission(grant) = request
+            && let Some(perm) = &grant.perm
+        {
+            granted_ranges.insert((&grant.name, &perm.key, &perm.range_end));
         }
-    }));
-    let mut count = granted.len() as u64;
-    let mut users = BTreeSet::new();
-    let mut roles = BTreeMap::<_, u64>::new();
+    }
+    let mut count = granted_ranges.len() as u64;
+    let mut users_with_revocation = BTreeSet::new();
+    let mut revocations_by_role = BTreeMap::<_, u64>::new();
     for request in requests {
         match request {
             Request::AuthEnable(_) | Request::AuthRoleGrantPermission(_) => {}
-            // One grant changes the type of a permission.
-            Request::AuthRoleRevokePermission(r)
-                if granted.contains(&(&r.role, &r.key, &r.range_end)) => {}
-            Request::AuthRoleRevokePermission(r) => *roles.entry(&r.role).or_default() += 1,
-            // A user who has lost two roles may have been deleted and added with another password.
-            Request::AuthUserRevokeRole(r) => {
-                *roles.entry(&r.role).or_default() += u64::from(users.insert(&r.name))
+            Request::AuthRoleRevokePermission(revoke) => {
+                // One grant is enough to change the type of a permission.
+                if !granted_ranges.contains(&(&revoke.role, &revoke.key, &revoke.range_end)) {
+                    *revocations_by_role.entry(&revoke.role).or_default() += 1;
+                }
+            }
+            Request::AuthUserRevokeRole(revoke) => {
+                // Only one counts per user: a user who has lost two roles may have been deleted and added with another password.
+                let is_first_of_user = users_with_revocation.insert(&revoke.name);
+                if is_first_of_user {
+                    *revocations_by_role.entry(&revoke.role).or_default() += 1;
+                }
             }
             _ => count += 1,
         }
     }
     // Two changes delete a role and add it again, which revokes any number of grants.
-    count + roles.values().map(|revoked| *revoked.min(&2)).sum::<u64>()
+    for revocations in revocations_by_role.into_values() {
+        count += revocations.min(2);
+    }
+    count
 }

@@ -12,7 +12,8 @@ use crate::{Accounts, Action, AuthState, Call, Listing, Now, Purpose, Record};
 const INTERVAL_MS: u64 = 4_000;
 const UNUSED_INTERVAL_MS: u64 = 3_600_000;
 /// First and longest pause after a snapshot, in milliseconds.
-const RETRY_MS: (u64, u64) = (5_000, 3_600_000);
+const FIRST_RETRY_MS: u64 = 5_000;
+const RETRY_MS_MAX: u64 = 3_600_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Auth {
@@ -32,9 +33,12 @@ pub(super) struct Auth {
 
 impl Auth {
     pub(super) fn new(options: &Options, record: &Record, now: Now) -> Self {
-        // A snapshot has just brought the accounts.
-        let wait_ms =
-            (interval_ms(options, record) - INTERVAL_MS) * u64::from(record.is_fresh(now));
+        // A snapshot that was just installed has brought the accounts, so the first round can wait.
+        let wait_ms = if record.is_fresh(now) {
+            interval_ms(options, record) - INTERVAL_MS
+        } else {
+            0
+        };
         Self {
             rounds: Pace::due_at(now.ms + wait_ms),
             ..Self::default()
@@ -56,11 +60,12 @@ impl Auth {
     }
 
     fn end_snapshot(&mut self, now_ms: u64) {
-        self.snapshots
-            .end(now_ms, backoff(RETRY_MS.0, self.attempts, RETRY_MS.1));
+        let pause_ms = backoff(FIRST_RETRY_MS, self.attempts, RETRY_MS_MAX);
+        self.snapshots.end(now_ms, pause_ms);
     }
 }
 
+/// Returns the time between two rounds. It is long for a source that has never had users.
 fn interval_ms(options: &Options, record: &Record) -> u64 {
     if options.logs_in || record.auth.revision > 1 {
         INTERVAL_MS
@@ -76,21 +81,26 @@ impl Follower {
         }
     }
 
+    /// Downloads a snapshot if the copy lacks passwords, no earlier snapshot or write of accounts is in progress, and it is due.
     pub(super) fn begin_password_snapshot(&mut self) {
         let auth = &mut self.auth;
         let now_ms = self.now.ms;
-        let is_waiting = auth.arrived.is_some() || auth.used.is_some() || auth.target.is_some();
-        if self.record.lacks_passwords
-            && !is_waiting
-            && self.scheduler.begin(now_ms, CostlyRead::Passwords, || {
-                auth.snapshots.begin(now_ms)
-            })
+        let is_busy = auth.arrived.is_some() || auth.used.is_some() || auth.target.is_some();
+        if !self.record.lacks_passwords || is_busy {
+            return;
+        }
+        let begin_if_due = || auth.snapshots.begin(now_ms);
+        if self
+            .scheduler
+            .begin(now_ms, CostlyRead::Passwords, begin_if_due)
         {
             auth.attempts += 1;
             self.actions.push(Action::Download(Purpose::Accounts));
         }
     }
 
+    /// Handles the source's auth state, which begins a round. Lists the accounts if the state has changed or a snapshot has brought
+    /// passwords, and otherwise ends the round.
     pub(super) fn handle_auth(&mut self, state: AuthState) {
         let auth = &mut self.auth;
         let now_ms = self.now.ms;
@@ -105,48 +115,54 @@ impl Follower {
         }
     }
 
-    pub(super) fn handle_listing(&mut self, listing: Listing, mut own: Accounts) {
+    /// Compares the source's listing with the accounts of the copy, and queues the writes that make them equal.
+    pub(super) fn handle_listing(&mut self, listing: Listing, mut copy_accounts: Accounts) {
         let snapshot = self.auth.used.take();
         let state = listing.state;
         let had_passwords = snapshot.is_some() || !self.record.lacks_passwords;
-        own.state.revision = self.record.auth.revision;
-        let (target, is_complete) = snapshot
-            .unwrap_or_else(|| own.clone())
-            .updated(listing, had_passwords);
+        // The copy counts its own auth revisions. The comparison needs the revision of the source that it reflects.
+        copy_accounts.state.revision = self.record.auth.revision;
+        let with_passwords = snapshot.unwrap_or_else(|| copy_accounts.clone());
+        let (target, is_complete) = with_passwords.updated(listing, had_passwords);
         // The record is stored before the writes, which a crash may interrupt.
         self.record.lacks_passwords |= !is_complete;
-        let changes = own.changes_to(&target);
-        if changes.iter().any(|request| {
+        let changes = copy_accounts.changes_to(&target);
+        let sets_password = |request: &Request| {
             matches!(
                 request,
                 Request::AuthUserAdd(_) | Request::AuthUserChangePassword(_)
             )
-        }) {
+        };
+        // A snapshot that has brought a password was useful, so the backoff starts over.
+        if changes.iter().any(sets_password) {
             self.auth.attempts = 0;
-            self.auth.snapshots = Pace::due_at(self.now.ms + RETRY_MS.0);
+            self.auth.snapshots = Pace::due_at(self.now.ms + FIRST_RETRY_MS);
         }
         self.auth.changes = Some(changes);
         self.auth.target = Some((state, is_complete));
-        self.auth.rounds.end(
-            self.now.ms,
-            if self.promotion.is_some() {
-                0
-            } else {
-                INTERVAL_MS
-            },
-        );
+        let pause_ms = if self.promotion.is_some() {
+            0
+        } else {
+            INTERVAL_MS
+        };
+        self.auth.rounds.end(self.now.ms, pause_ms);
     }
 
-    /// Takes the result of a write, which had the changes if none wait any more.
+    /// Handles the end of any write to the copy. If it contained the changes of accounts and succeeded, records their new state.
     pub(super) fn handle_auth_written(&mut self, has_succeeded: bool) {
-        let written = self.auth.target.take_if(|_| self.auth.changes.is_none());
-        if let Some((state, is_complete)) = written.filter(|_| has_succeeded) {
+        // Changes that still wait were not part of this write.
+        if self.auth.changes.is_some() {
+            return;
+        }
+        let target = self.auth.target.take();
+        if has_succeeded && let Some((state, is_complete)) = target {
             self.record.auth = state;
             self.record.lacks_passwords = !is_complete;
         }
     }
 
-    /// Takes the accounts of a snapshot. Without them, the copy goes on following.
+    /// Keeps the accounts of a snapshot for the next round. A failed download refuses a planned promotion, but the copy keeps
+    /// following.
     pub(super) fn handle_passwords(&mut self, snapshot: Result<Accounts, String>) {
         match snapshot {
             Ok(accounts) => {

@@ -13,11 +13,14 @@ use crate::scheduler::CostlyRead;
 use crate::{Action, Call, End, Found, Probe, Purpose, Record, Verdict, WatchMessage};
 
 /// First and longest pause after a failure, in milliseconds.
-const RETRY_MS: (u64, u64) = (100, 5_000);
+const FIRST_RETRY_MS: u64 = 100;
+const RETRY_MS_MAX: u64 = 5_000;
 /// First and longest pause before a further snapshot of the data, in milliseconds.
-const COPY_PAUSE_MS: (u64, u64) = (5_000, 3_600_000);
+const FIRST_COPY_PAUSE_MS: u64 = 5_000;
+const COPY_PAUSE_MS_MAX: u64 = 3_600_000;
 /// First and longest time for which a watch may send nothing while the source has later revisions, in milliseconds.
-const SILENCE_MS: (u64, u64) = (30_000, 1_800_000);
+const FIRST_SILENCE_MS: u64 = 30_000;
+const SILENCE_MS_MAX: u64 = 1_800_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
@@ -86,70 +89,89 @@ impl Link {
         self.is_verified
     }
 
+    /// Returns the key that the current probe must find, or `None` if the copy has no keys.
+    fn newest_key(&self) -> Option<&KeyValue> {
+        let (_, key) = &self.newest;
+        key.as_ref()
+    }
+
+    /// Returns true if the watch has sent nothing for too long although the source has later revisions.
+    fn is_silent_too_long(&self, now_ms: u64) -> bool {
+        let silence_ms = backoff(FIRST_SILENCE_MS, self.silences, SILENCE_MS_MAX);
+        self.silent_since_ms
+            .is_some_and(|since_ms| now_ms >= since_ms + silence_ms)
+    }
+
     pub(super) fn retry_pause_ms(&self) -> u64 {
-        backoff(RETRY_MS.0, self.failures, RETRY_MS.1)
+        backoff(FIRST_RETRY_MS, self.failures, RETRY_MS_MAX)
     }
 }
 
 impl Follower {
+    /// Takes the next step of the connection that is due: a probe, a watch, giving up a silent watch, or a new snapshot.
     pub(super) fn advance_link(&mut self, copy: &Reader) {
-        if self.polls.reach(copy.current_revision()) {
+        let has_caught_up = self.polls.reach(copy.current_revision());
+        if has_caught_up {
             self.record.complete_unix_ms = self.polls.reached.sent.unix_ms;
             self.record.attempts = 0;
             self.link.failures = 0;
-            if std::mem::take(&mut self.link.has_fragments) && self.link.phase == Phase::Watching {
+            // Fragments are costly for the source, so the watch is reopened without them.
+            let had_fragments = std::mem::take(&mut self.link.has_fragments);
+            if had_fragments && self.link.phase == Phase::Watching {
                 self.close_watch();
             }
         }
         let link = &mut self.link;
         let now_ms = self.now.ms;
-        let is_written = self.local == Local::Idle && self.queue.front().is_none();
-        let silence_ms = backoff(SILENCE_MS.0, link.silences, SILENCE_MS.1);
+        let is_all_written = self.local == Local::Idle && self.queue.front().is_none();
         match link.phase {
-            Phase::Closed { due_ms } if is_written && now_ms >= due_ms => self.probe(copy),
+            Phase::Closed { due_ms } if is_all_written && now_ms >= due_ms => self.probe(copy),
             Phase::Probed => self.begin_watch(),
-            Phase::Watching
-                if link
-                    .silent_since_ms
-                    .is_some_and(|ms| now_ms >= ms + silence_ms) =>
-            {
+            Phase::Watching if link.is_silent_too_long(now_ms) => {
                 link.silences += 1;
                 self.fail(
                     "the watch on the source is not delivering the latest revisions".to_owned(),
                 );
             }
-            Phase::Behind
-                if is_written
-                    && self.scheduler.begin(now_ms, CostlyRead::Copy, || {
-                        link.copy_due_ms.take_if(|ms| now_ms >= *ms).is_some()
-                    }) =>
-            {
-                self.record.attempts += 1;
-                self.actions.push(Action::Download(Purpose::Data));
+            Phase::Behind if is_all_written => {
+                let take_if_due = || {
+                    link.copy_due_ms
+                        .take_if(|due_ms| now_ms >= *due_ms)
+                        .is_some()
+                };
+                if self.scheduler.begin(now_ms, CostlyRead::Copy, take_if_due) {
+                    self.record.attempts += 1;
+                    self.actions.push(Action::Download(Purpose::Data));
+                }
             }
             _ => {}
         }
     }
 
+    /// Asks the source for the copy's newest key at the copy's revision, to verify that both have the same history.
     fn probe(&mut self, copy: &Reader) {
         let revision = copy.current_revision();
-        // The search reads the whole index, and the source may be down for days.
-        if self.link.newest.0 != revision {
+        // The key is cached, because the search reads the whole index, and the source may be down for days.
+        let (cached_revision, _) = self.link.newest;
+        if cached_revision != revision {
             match newest_key(copy) {
                 Ok(newest) => self.link.newest = (revision, newest),
                 Err(error) => return self.fail(error.to_string()),
             }
         }
-        let key = self.link.newest.1.as_ref().map(|kv| kv.key.clone());
+        let key = self.link.newest_key().map(|kv| kv.key.clone());
         self.queue.restart_after(revision);
         self.link.phase = Phase::Probing;
+        let last_compacted = copy.compact_revision() - 1;
         self.call(Call::Probe {
             key: key.unwrap_or(Bytes::from_static(&[0])),
             revision,
-            compacted: Some(copy.compact_revision() - 1).filter(|revision| *revision > 0),
+            compacted: (last_compacted > 0).then_some(last_compacted),
         });
     }
 
+    /// Handles the result of a probe: follows the source if it has the history of the copy, halts if it has another one, and needs
+    /// a new snapshot if the source has compacted too far to tell.
     pub(super) fn handle_probe(&mut self, probe: Probe) {
         let revision = self.queue.received();
         if !self.check_header(probe.header, revision) || !self.check_status(&probe.status) {
@@ -162,7 +184,7 @@ impl Follower {
                         .to_owned(),
                 );
             }
-            Found::Key(found) if found == self.link.newest.1 => {
+            Found::Key(found) if found.as_ref() == self.link.newest_key() => {
                 if self.record.is_fresh(self.now) {
                     self.record.copy_gap = Some(self.gap());
                 }
@@ -182,7 +204,7 @@ impl Follower {
         self.source.revision.saturating_sub(self.queue.received())
     }
 
-    /// Gives the history up for a new snapshot, if that costs a source of this size less.
+    /// Stops following and schedules a new snapshot, if that costs a source with `source_bytes` in use less than a replay.
     fn copy_if_cheaper(&mut self, source_bytes: i64) {
         let gap = self.gap();
         if is_snapshot_cheaper(
@@ -195,26 +217,28 @@ impl Follower {
         }
     }
 
+    /// Opens the watch after the last received revision. If it must replay revisions, it first waits for the scheduler.
     fn begin_watch(&mut self) {
-        if self.gap() <= 0
-            || self
+        let needs_replay = self.gap() > 0;
+        if needs_replay
+            && !self
                 .scheduler
                 .begin(self.now.ms, CostlyRead::Replay, || true)
         {
-            let link = &mut self.link;
-            link.phase = Phase::Watching;
-            link.silent_since_ms = None;
-            link.replay_end = self.source.revision;
-            let revision = self.queue.received().saturating_add(1);
-            let has_fragments = link.has_fragments;
-            self.actions.push(Action::Watch {
-                revision,
-                has_fragments,
-            });
+            return;
         }
+        let link = &mut self.link;
+        link.phase = Phase::Watching;
+        link.silent_since_ms = None;
+        link.replay_end = self.source.revision;
+        self.actions.push(Action::Watch {
+            revision: self.queue.received().saturating_add(1),
+            has_fragments: link.has_fragments,
+        });
     }
 
-    /// Returns true if a linearizable read is from the source, and has the revision that is `known` of it. Otherwise disconnects.
+    /// Records the revision of a linearizable read, and returns true, if it is from the source and not below the `known` revision.
+    /// Otherwise disconnects.
     fn check_header(&mut self, header: ResponseHeader, known: i64) -> bool {
         let revision = header.revision;
         if !self.check_cluster(header) {
@@ -229,16 +253,18 @@ impl Follower {
         true
     }
 
-    /// Returns true if a response is from the source. Another cluster may be only a wrong address, so that is tried again.
+    /// Returns true if a response is from the source cluster. Otherwise disconnects and retries, because the address may only be
+    /// wrong for a while.
     pub(super) fn check_cluster(&mut self, header: ResponseHeader) -> bool {
-        let own = self.record.cluster_id;
-        let other = header.cluster_id;
-        if own != other {
-            self.fail(format!("the shadow is a copy of cluster {own:x}, but the source endpoint now belongs to cluster {other:x}"));
+        let expected = self.record.cluster_id;
+        let found = header.cluster_id;
+        if expected != found {
+            self.fail(format!("the shadow is a copy of cluster {expected:x}, but the source endpoint now belongs to cluster {found:x}"));
         }
-        own == other
+        expected == found
     }
 
+    /// Handles the response to a poll of the source's revision.
     pub(super) fn handle_revision(&mut self, header: ResponseHeader) {
         // An open watch falls behind too, when the link or this process stalls. It has had a whole poll to reach the known revision.
         self.copy_if_cheaper(self.record.source_bytes);
@@ -253,27 +279,34 @@ impl Follower {
         }
     }
 
+    /// Queues the events of a watch response. Closes the watch or the connection if the watch has ended or cannot continue.
     pub(super) fn handle_watched(&mut self, message: WatchMessage) {
         if message.compact_revision != 0 {
             return self.fail(format!(
                 "the source canceled the watch after compacting at revision {}",
                 message.compact_revision
             ));
-        } else if message.canceled {
+        }
+        if message.canceled {
             return self.fail(format!(
                 "the source canceled the watch: {}",
                 message.cancel_reason
             ));
-        } else if message.events.is_empty()
-            || !self.check_cluster(message.header.unwrap_or_default())
-        {
+        }
+        if message.events.is_empty() || !self.check_cluster(message.header.unwrap_or_default()) {
             return;
         }
         self.link.silent_since_ms = None;
         self.link.silences = 0;
-        match self.queue.push(message, |id| _ = self.leases.want(id)) {
-            Ok(()) if self.queue.received() < self.link.replay_end => {}
-            Ok(()) => self.scheduler.end(self.now.ms, CostlyRead::Replay),
+        let request_lease = |id| {
+            self.leases.want(id);
+        };
+        match self.queue.push(message, request_lease) {
+            Ok(()) => {
+                if self.queue.received() >= self.link.replay_end {
+                    self.scheduler.end(self.now.ms, CostlyRead::Replay);
+                }
+            }
             Err(Break::Full) => self.close_watch(),
             Err(Break::TooLarge) => self.give_up_revision(),
             Err(Break::Malformed) => {
@@ -287,10 +320,13 @@ impl Follower {
         }
     }
 
+    /// Handles a watch response that was too large: reopens the watch with fragments, or gives up if it already had them.
     pub(super) fn handle_oversized(&mut self) {
-        match std::mem::replace(&mut self.link.has_fragments, true) {
-            false => self.close_watch(),
-            true => self.give_up_revision(),
+        if self.link.has_fragments {
+            self.give_up_revision();
+        } else {
+            self.link.has_fragments = true;
+            self.close_watch();
         }
     }
 
@@ -308,22 +344,25 @@ impl Follower {
         self.actions.push(Action::CloseWatch);
     }
 
-    pub(super) fn fall_behind(&mut self, reason: String) {
-        let failure = self
-            .link
-            .copy_failure
-            .take()
-            .map(|error| format!("; the last attempt failed: {error}"));
-        self.disconnect(Phase::Behind, reason + &failure.unwrap_or_default());
-        let pause_ms = self.record.attempts.checked_sub(1).map_or(0, |failures| {
-            backoff(COPY_PAUSE_MS.0, failures, COPY_PAUSE_MS.1)
-        });
+    /// Disconnects, and schedules a new snapshot of the data: at once the first time, and then with growing pauses.
+    pub(super) fn fall_behind(&mut self, mut reason: String) {
+        if let Some(error) = self.link.copy_failure.take() {
+            reason += &format!("; the last attempt failed: {error}");
+        }
+        self.disconnect(Phase::Behind, reason);
+        let pause_ms = match self.record.attempts {
+            0 => 0,
+            attempts => backoff(FIRST_COPY_PAUSE_MS, attempts - 1, COPY_PAUSE_MS_MAX),
+        };
         self.link.copy_due_ms = Some(self.now.ms + pause_ms);
     }
 
+    /// Handles a downloaded snapshot of the data, with its relation to the copy, or the error of the download.
     pub(super) fn handle_copy(&mut self, verdict: Result<Verdict, String>) {
+        if self.link.phase != Phase::Behind {
+            return;
+        }
         match verdict {
-            _ if self.link.phase != Phase::Behind => {}
             Ok(Verdict::Continues) => self.end(End::Replace),
             Ok(Verdict::Differs(reason)) => self.halt(reason),
             // The next probe finds out whether the source is still the same.
@@ -358,6 +397,7 @@ impl Follower {
         self.actions.extend([Action::Disconnect, Action::End(end)]);
     }
 
+    /// Ends the connection and all work that depends on it, and enters `phase`.
     pub(super) fn disconnect(&mut self, phase: Phase, reason: String) {
         self.refuse_planned(|| format!("the shadow is not following its source: {reason}"));
         self.link.phase = phase;

@@ -60,33 +60,32 @@ impl Maintenance {
 }
 
 impl Follower {
+    /// Starts the recurring calls to the source that are due, and hashes the copy if a comparison waits for that.
     pub(super) fn advance_maintenance(&mut self, copy: &Reader) {
-        let maintenance = &mut self.maintenance;
         let now_ms = self.now.ms;
-        let calls = [
-            self.polls
-                .begin(self.now, self.queue.received())
-                .then_some(Call::Revision),
-            maintenance.status.begin(now_ms).then_some(Call::Status),
-            maintenance
-                .compactions
-                .begin(now_ms, copy.compact_revision(), self.source.revision)
-                .map(Call::IsCompacted),
-            (self.leases.is_reconciled() && maintenance.leases.begin(now_ms))
-                .then_some(Call::Leases),
-        ];
-        let questions = std::iter::from_fn(|| self.leases.next_question()).map(Call::Lease);
-        self.actions.extend(
-            calls
-                .into_iter()
-                .flatten()
-                .chain(questions)
-                .map(Action::Call),
-        );
-        self.actions
-            .extend(maintenance.comparison.begin_own(copy).map(Action::Hash));
+        if self.polls.begin(self.now, self.queue.received()) {
+            self.call(Call::Revision);
+        }
+        if self.maintenance.status.begin(now_ms) {
+            self.call(Call::Status);
+        }
+        let compactions = &mut self.maintenance.compactions;
+        if let Some(revision) =
+            compactions.begin(now_ms, copy.compact_revision(), self.source.revision)
+        {
+            self.call(Call::IsCompacted(revision));
+        }
+        if self.leases.is_reconciled() && self.maintenance.leases.begin(now_ms) {
+            self.call(Call::Leases);
+        }
+        while let Some(id) = self.leases.next_question() {
+            self.call(Call::Lease(id));
+        }
+        if let Some(revision) = self.maintenance.comparison.begin_own(copy) {
+            self.actions.push(Action::Hash(revision));
+        }
         self.begin_auth_round();
-        // The two take turns if both are due.
+        // Password snapshots and comparisons take turns if both are due.
         if self.scheduler.last == Some(CostlyRead::Passwords) {
             self.begin_comparison(copy);
         }
@@ -94,6 +93,7 @@ impl Follower {
         self.begin_comparison(copy);
     }
 
+    /// Asks the source for its hash if a comparison is due and the scheduler allows it. A new, small copy is compared at once.
     fn begin_comparison(&mut self, copy: &Reader) {
         if self.options.spares_leader
             && self.promotion.is_none()
@@ -108,15 +108,14 @@ impl Follower {
         if is_first && self.source.status.db_size_in_use <= QUICK_HASH_BYTES {
             comparison.pace.demand_since(0);
         }
-        if self.polls.reached.number > 0
-            && self
-                .scheduler
-                .begin(now_ms, CostlyRead::Hash, || comparison.begin(now_ms, copy))
-        {
+        let has_caught_up_once = self.polls.reached.number > 0;
+        let begin_if_due = || comparison.begin(now_ms, copy);
+        if has_caught_up_once && self.scheduler.begin(now_ms, CostlyRead::Hash, begin_if_due) {
             self.call(Call::Hash);
         }
     }
 
+    /// Handles the source's status: records its size while the copy is current, and the peak rate of its revisions.
     pub(super) fn handle_status(&mut self, status: StatusResponse) {
         let now_ms = self.now.ms;
         let header = status.header.unwrap_or_default();
@@ -127,42 +126,49 @@ impl Follower {
         if self.queue.received() >= self.source.revision {
             self.record.source_bytes = status.db_size_in_use;
         }
-        if let Some((ms, revision)) = self
+        let previous = self
             .maintenance
             .last_status
-            .replace((now_ms, header.revision))
-        {
-            let count = u64::try_from(header.revision.saturating_sub(revision)).unwrap_or(0);
+            .replace((now_ms, header.revision));
+        if let Some((previous_ms, previous_revision)) = previous {
+            let revisions =
+                u64::try_from(header.revision.saturating_sub(previous_revision)).unwrap_or(0);
+            let elapsed_ms = (now_ms - previous_ms).max(1);
+            let per_second = revisions.saturating_mul(1_000).div_ceil(elapsed_ms);
             let peak = &mut self.source.peak_revisions_per_second;
-            *peak = (*peak).max(count.saturating_mul(1_000).div_ceil((now_ms - ms).max(1)));
+            *peak = per_second.max(*peak);
         }
     }
 
-    /// Keeps a status, and returns true, if it is from the history of the copy. Otherwise disconnects.
+    /// Records a status, and returns true, if it is from a supported source with the history of the copy. Otherwise disconnects.
     pub(super) fn check_status(&mut self, status: &StatusResponse) -> bool {
         let header = status.header.unwrap_or_default();
-        if !self.check_cluster(header)
-            || check_version(status)
-                .map_err(|reason| self.fail(reason))
-                .is_err()
-        {
+        if !self.check_cluster(header) {
             return false;
         }
-        let place = Origin {
+        if let Err(reason) = check_version(status) {
+            self.fail(reason);
+            return false;
+        }
+        self.source.status.clone_from(status);
+        let position = Origin {
             revision: header.revision,
             index: status.raft_index,
         };
-        self.source.status.clone_from(status);
-        let checked = self.record.origin.check_leads_to(place);
-        if checked.is_ok() && place.revision > self.record.origin.revision {
+        if let Err(reason) = self.record.origin.check_leads_to(position) {
+            self.halt(reason);
+            return false;
+        }
+        if header.revision > self.record.origin.revision {
             self.record.origin = Origin {
+                revision: header.revision,
                 index: status.raft_applied_index,
-                ..place
             };
         }
-        checked.map_err(|reason| self.halt(reason)).is_ok()
+        true
     }
 
+    /// Continues the search for the source's compact revision with the result of a read.
     pub(super) fn handle_compacted(&mut self, is_compacted: bool) {
         if let Some(revision) = self
             .maintenance
@@ -190,6 +196,7 @@ impl Follower {
         }
     }
 
+    /// Completes a comparison with the hash of the copy. Records equal hashes, and halts if they differ.
     pub(super) fn handle_own_hash(&mut self, hash: Option<HashKv>) {
         match self.maintenance.comparison.handle_own(self.now.ms, hash) {
             Some(Outcome::Equal(revision)) => {

@@ -37,6 +37,7 @@ enum Step {
 }
 
 impl Follower {
+    /// Starts a forced or a planned promotion. A planned one is refused at once if the source cannot be reached.
     pub(super) fn begin_promotion(&mut self, is_forced: bool) {
         if is_forced {
             self.promotion = Some(Promoting::Forced);
@@ -55,32 +56,37 @@ impl Follower {
         }
     }
 
-    /// Takes the response to a poll.
+    /// Refuses a planned promotion if a poll shows that the source's revision has changed since the promotion's first poll.
     pub(super) fn check_at_rest(&mut self, poll: u64, revision: i64) {
-        if let Some(Promoting::Planned(planned)) = &mut self.promotion
-            && poll >= planned.first_poll
-            && let first = *planned.revision.get_or_insert(revision)
-            && first != revision
-        {
+        let Some(Promoting::Planned(planned)) = &mut self.promotion else {
+            return;
+        };
+        if poll < planned.first_poll {
+            return;
+        }
+        let first = *planned.revision.get_or_insert(revision);
+        if first != revision {
             self.refuse_planned(|| {
                 format!("the source advanced from revision {first} to {revision}; stop its clients and wait for their short leases to expire")
             });
         }
     }
 
+    /// Cancels a planned promotion, if there is one, and reports the reason.
     pub(super) fn refuse_planned(&mut self, reason: impl FnOnce() -> String) {
-        if self
-            .promotion
-            .take_if(|promotion| matches!(promotion, Promoting::Planned(_)))
-            .is_some()
-        {
+        if matches!(self.promotion, Some(Promoting::Planned(_))) {
+            self.promotion = None;
             self.actions.push(Action::Refuse(reason()));
         }
     }
 
+    /// Ends the shadow once a planned promotion is proven, or once a forced one has no write in progress. Only a forced one needs
+    /// a bump of the revision.
     pub(super) fn advance_promotion(&mut self, copy: &Reader) {
+        if self.link.phase == Phase::Ended {
+            return;
+        }
         let needs_bump = match self.promotion {
-            _ if self.link.phase == Phase::Ended => return,
             // A write that may still take effect fails after the bump, which compacts the revision that it reads.
             Some(Promoting::Forced) if !matches!(self.local, Local::Writing { .. }) => true,
             Some(Promoting::Planned(mut planned)) => {
@@ -99,7 +105,7 @@ impl Follower {
         }));
     }
 
-    /// Takes the next step, if it can. Returns true after the last one.
+    /// Advances the proof that a planned promotion loses nothing, by one step if it can. Returns true when the proof is complete.
     fn prove(&mut self, planned: &mut Planned) -> bool {
         let now_ms = self.now.ms;
         let reached = self.polls.reached.number;
@@ -110,10 +116,13 @@ impl Follower {
                 self.leases.doubt_all();
                 Step::Comparing(now_ms)
             }
-            Step::Comparing(since_ms)
-                if self.auth.demand_since(since_ms) & self.maintenance.demand_since(since_ms)
-                    && is_settled =>
-            {
+            Step::Comparing(since_ms) => {
+                // Both calls also make their rounds due, so neither may be skipped.
+                let are_accounts_equal = self.auth.demand_since(since_ms);
+                let is_data_equal = self.maintenance.demand_since(since_ms);
+                if !(are_accounts_equal && is_data_equal && is_settled) {
+                    return false;
+                }
                 self.polls.hurry();
                 Step::Confirming(self.polls.sent + 1)
             }

@@ -15,6 +15,9 @@ use crate::version::cluster_version;
 /// Size in bytes from which a batch takes no further revision.
 const BATCH_BYTES: usize = 512 << 10;
 
+/// Expected result of a request that is no transaction.
+const NO_REVISION: i64 = 0;
+
 /// State of the copy.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Local {
@@ -33,10 +36,13 @@ pub(super) enum Local {
 }
 
 impl Follower {
+    /// Settles the copy or starts its next write, unless the follower has stopped or a forced promotion waits.
     pub(super) fn advance_writes(&mut self, copy: &Reader) {
+        let has_stopped = matches!(self.link.phase, Phase::Halted | Phase::Ended);
+        if has_stopped || matches!(self.promotion, Some(Promoting::Forced)) {
+            return;
+        }
         match self.local {
-            _ if matches!(self.link.phase, Phase::Halted | Phase::Ended) => {}
-            _ if matches!(self.promotion, Some(Promoting::Forced)) => {}
             Local::Unsettled { due_ms } if self.now.ms >= due_ms => {
                 self.local = Local::Settling;
                 self.actions.push(Action::Settle);
@@ -46,40 +52,42 @@ impl Follower {
         }
     }
 
+    /// Starts the most urgent work on the copy: changes of accounts, then ended leases, and otherwise one batch with the cluster
+    /// version, a compaction, lease grants and revisions.
     fn write_next(&mut self, copy: &Reader) {
         if let Some(requests) = self.auth.changes.take() {
-            return self.write(Vec::from_iter(
-                requests.into_iter().map(|request| (request, 0)),
-            ));
+            return self.write(without_revisions(requests).collect());
         }
         let ended = self.leases.take_ended();
         if !ended.is_empty() {
             self.local = Local::Inspecting;
             return self.actions.push(Action::FindUnused(ended));
         }
-        let compaction = self.maintenance.compaction().filter(|revision| {
-            self.link.is_verified()
-                && (copy.compact_revision() + 1..=copy.current_revision()).contains(revision)
-        });
-        let compaction = compaction.map(|revision| {
-            Request::Compaction(CompactionRequest {
-                revision,
-                physical: false,
-            })
-        });
+        let compaction = self.due_compaction(copy);
         let revisions = self.take_revisions(copy);
-        let others = self
-            .take_version_update()
-            .into_iter()
-            .chain(compaction)
-            .chain(self.leases.take_grants());
-        let batch = Vec::from_iter(others.map(|request| (request, 0)).chain(revisions));
+        let version_update = self.take_version_update();
+        let grants = self.leases.take_grants();
+        // The grants come before the revisions, whose puts need their leases.
+        let others = version_update.into_iter().chain(compaction).chain(grants);
+        let batch = Vec::from_iter(without_revisions(others).chain(revisions));
         if !batch.is_empty() {
             self.write(batch);
         } else if !self.link.is_verified() && self.queue.front().is_some() {
-            // They wait for leases, and come again with the next watch.
+            // The queued revisions wait for leases that cannot be requested now. They come again with the next watch.
             self.queue.restart_after(copy.current_revision());
         }
+    }
+
+    /// Returns the compaction that follows the source's, if the copy has reached that revision and is not compacted there yet.
+    fn due_compaction(&self, copy: &Reader) -> Option<Request> {
+        let revision = self.maintenance.compaction()?;
+        let is_due = self.link.is_verified()
+            && revision > copy.compact_revision()
+            && revision <= copy.current_revision();
+        is_due.then_some(Request::Compaction(CompactionRequest {
+            revision,
+            physical: false,
+        }))
     }
 
     /// Returns the request that gives the copy the cluster version of its source, once for each version. The caller must write it.
@@ -97,15 +105,18 @@ impl Follower {
         }))
     }
 
-    /// Takes the next revisions whose leases are known, each as its transaction.
+    /// Takes the next revisions whose leases are known. Returns the transaction of each, with the revision that it must create.
     fn take_revisions(&mut self, copy: &Reader) -> Vec<(Request, i64)> {
         let mut batch = Vec::new();
         let mut bytes = 0;
-        while let Some(next) = self.queue.front()
-            && (batch.is_empty() || !next.needs_copy() && bytes + next.bytes <= BATCH_BYTES)
-            && self.leases.want_all(&next.leases)
-            && let Some(next) = self.queue.pop()
-        {
+        while let Some(next) = self.queue.front() {
+            // A revision that reads the copy must be the first, because the copy lacks the earlier ones of its batch.
+            let fits =
+                batch.is_empty() || (!next.needs_copy() && bytes + next.bytes <= BATCH_BYTES);
+            if !fits || !self.leases.want_all(&next.leases) {
+                break;
+            }
+            let Some(next) = self.queue.pop() else { break };
             let main = next.main;
             bytes += next.bytes;
             batch.push((Request::Txn(next.into_txn(copy)), main));
@@ -119,6 +130,7 @@ impl Follower {
         self.actions.push(Action::Write(requests));
     }
 
+    /// Handles the results of a batch. Halts if a transaction has led to another revision than on the source.
     pub(super) fn handle_written(&mut self, results: Vec<Result<i64, String>>) {
         let Local::Writing { revisions } = std::mem::replace(&mut self.local, Local::Idle) else {
             return;
@@ -133,20 +145,17 @@ impl Follower {
         }
     }
 
+    /// Revokes the ended leases that were found to have no keys.
     pub(super) fn handle_unused(&mut self, ids: Vec<i64>) {
         if self.link.phase == Phase::Halted {
             self.local = Local::Idle;
             return;
         }
-        let batch = Vec::from_iter(
-            self.leases
-                .revoke(ids)
-                .into_iter()
-                .map(|request| (request, 0)),
-        );
-        self.write(batch);
+        let revocations = self.leases.revoke(ids);
+        self.write(without_revisions(revocations).collect());
     }
 
+    /// Resumes from the state of the copy, now that no earlier write can take effect. `leases` has the TTL of each of its leases.
     pub(super) fn handle_settled(
         &mut self,
         leases: Result<BTreeMap<i64, i64>, String>,
@@ -169,4 +178,11 @@ impl Follower {
         };
         self.fail(format!("the shadow cannot write its data: {error}"));
     }
+}
+
+/// Pairs requests that are no transactions with their expected result.
+fn without_revisions(
+    requests: impl IntoIterator<Item = Request>,
+) -> impl Iterator<Item = (Request, i64)> {
+    requests.into_iter().map(|request| (request, NO_REVISION))
 }

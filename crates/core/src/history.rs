@@ -55,7 +55,7 @@ pub struct Lineage {
     pub branches: Vec<Branch>,
     /// True if none is missing before the first either.
     is_whole: bool,
-    /// Ids of members that were seen with one of the branches, if the history is not whole.
+    /// Ids of members that were seen with one of the branches, if the lineage is not whole.
     witnesses: BTreeSet<u64>,
     /// Id of the member that has this copy.
     pub owner: u64,
@@ -255,7 +255,7 @@ impl Lineage {
         })
     }
 
-    /// Adds those of the entries that follow this history, up to the index `last`.
+    /// Adds those of the entries that follow this lineage, up to the index `last`.
     pub fn extend(&mut self, entries: &[quorate_wal::Entry], last: u64) {
         for entry in entries.iter().take_while(|entry| entry.index <= last) {
             self.record(entry.into(), Moment::default);
@@ -381,7 +381,7 @@ impl Lineage {
         self.witnesses.insert(other.owner)
     }
 
-    /// Returns true if it can be told from a history that has begun anew.
+    /// Returns true if it can be told from a lineage that has begun anew.
     #[must_use]
     pub fn has_identity(&self) -> bool {
         self.is_whole || !self.witnesses.is_empty()
@@ -457,7 +457,7 @@ impl Lineage {
         self.has_begun_anew_after(other) || other.has_begun_anew_after(self)
     }
 
-    /// Returns true if its owner was seen in the known part of `earlier`, and now has a whole history that ends before that.
+    /// Returns true if its owner was seen in the known part of `earlier`, and now has a whole lineage that ends before that.
     fn has_begun_anew_after(&self, earlier: &Self) -> bool {
         let has_begun = self.is_whole && (self.is_restored() || !self.branches.is_empty());
         has_begun && self.index < earlier.known_from() && earlier.witnesses.contains(&self.owner)
@@ -528,7 +528,7 @@ impl Lineage {
             .any(|own| other.branches.iter().any(|b| b.id == own.id))
     }
 
-    /// Returns true if the history began with a backup.
+    /// Returns true if the lineage began with a backup.
     #[must_use]
     pub fn is_restored(&self) -> bool {
         self.origin.is_some_and(|origin| !origin.is_empty())

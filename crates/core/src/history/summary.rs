@@ -15,7 +15,7 @@ pub struct LineageSummary {
     pub member_id: u64,
     /// Its first peer URL, for reports. It is empty if that is unknown.
     pub peer_url: String,
-    /// Its history.
+    /// Its lineage.
     pub history: Lineage,
     /// Its current revision; 0 if its database cannot be read.
     pub revision: i64,
@@ -41,7 +41,7 @@ impl LineageSummary {
         later.filter(|entry| !Step::from(*entry).is_blank()).count()
     }
 
-    /// Describes the copy to a person who must choose between it and the `other` history.
+    /// Describes the copy to a person who must choose between it and the `other` lineage.
     #[must_use]
     pub fn describe(&self, other: &Lineage) -> String {
         let revision = self.revision;

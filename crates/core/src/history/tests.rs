@@ -42,7 +42,7 @@ fn log(text: &str) -> Vec<Entry> {
     (1..).zip(text.chars()).map(entry).collect()
 }
 
-/// Returns the history of a member whose log has lost its first `released` entries.
+/// Returns the lineage of a member whose log has lost its first `released` entries.
 fn recovered(
     stored: Option<Lineage>,
     origin: Option<Origin>,
@@ -139,8 +139,8 @@ fn stored_history_counts_only_if_the_log_continues_it() {
     let after_gap = recovered(stored(), None, "+2a3bc", 5);
     assert!(after_gap.is_untracked() && after_gap.origin.is_none());
     for other_log in ["+2xy", "+2"] {
-        let history = recovered(stored(), None, other_log, 0);
-        assert_eq!(history, recovered(None, None, other_log, 0));
+        let lineage = recovered(stored(), None, other_log, 0);
+        assert_eq!(lineage, recovered(None, None, other_log, 0));
     }
 }
 

@@ -162,7 +162,7 @@ impl Member {
         self.applied = batch.finish_entry(&self.stores, entry, &outcome)?;
         self.digests.push(entry.index, self.applied.digest);
         self.feeds.record(self.applied, entry.data.len());
-        self.record_history(entry);
+        self.extend_lineage(entry);
         self.note_own_revision(id, entry, &outcome, revision_before);
         if let Some(result) = outcome.into_result()
             && let Some(waiter) = waiter

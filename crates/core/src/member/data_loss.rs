@@ -41,7 +41,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::{Message, MessageType};
 
 use super::Member;
-use super::introductions::HistoryCheck;
+use super::introductions::LineageCheck;
 use super::message_series::MessageSeries;
 use super::publish_attributes::PublishState;
 use crate::actions::{FailureKind, LogEvent};
@@ -273,7 +273,7 @@ impl Member {
         let is_confirmed = self.now_ms >= detector.confirmed_only_until_ms
             || detector.confirmed_members.contains(&id);
         let is_allowed_by_lists = is_confirmed && !detector.is_ignored(id);
-        is_allowed_by_lists || self.check_history_of(id) == HistoryCheck::Conclusive
+        is_allowed_by_lists || self.check_lineage_of(id) == LineageCheck::Conclusive
     }
 
     /// Returns true if this is an initial member that does not know yet whether its cluster existed before.

@@ -1,6 +1,6 @@
-//! Members tell each other their [`LineageSummary`] before they exchange messages, so that raft never joins two histories.
+//! Members tell each other their [`LineageSummary`] before they exchange messages, so that raft never joins two lineages.
 //!
-//! A process begins with no peer introduced, and one introduction serves both sides. Two histories can part only where one of them
+//! A process begins with no peer introduced, and one introduction serves both sides. Two lineages can part only where one of them
 //! gets a branch. So a new branch ends the introductions of all peers but those that follow the same leader's log.
 //!
 //! | the peer | its messages | this member |
@@ -8,9 +8,9 @@
 //! | is not introduced | are dropped, except writes for this leader's term | asks it, connected or not |
 //! | is in line, or too little is known | pass | takes no votes while its own log ends before the commit index of such a voter |
 //! | sends no lineage summary, or cannot be asked for [`PATIENCE_MS`] although it is connected | pass | |
-//! | has another history, and this member has no client's data, and lists the peer or is the only voter | are dropped | stops |
-//! | has another history and a leader for [`OUTVOTED_MS`], and this member has none | are dropped | stops, unless the peer has bootstrapped alone |
-//! | has another history otherwise | are dropped | reports it, and asks again |
+//! | has another lineage, and this member has no client's data, and lists the peer or is the only voter | are dropped | stops |
+//! | has another lineage and a leader for [`OUTVOTED_MS`], and this member has none | are dropped | stops, unless the peer has bootstrapped alone |
+//! | has another lineage otherwise | are dropped | reports it, and asks again |
 use std::collections::BTreeMap;
 
 use quorate_proto::MemberId;
@@ -26,7 +26,7 @@ mod outsiders;
 
 /// Time for a peer to be introduced, in milliseconds.
 const PATIENCE_MS: u64 = 5_000;
-/// Time for a cluster with another history to find out that it has lost its data, in milliseconds.
+/// Time for a cluster with another lineage to find out that it has lost its data, in milliseconds.
 const OUTVOTED_MS: u64 = 10_000;
 /// Largest number of peers beside the members. They may have been added while this member was away.
 const STRANGERS_MAX: usize = 64;
@@ -42,13 +42,13 @@ pub enum Introduction {
     Failed,
 }
 
-/// This member's history, and what it knows of those of its peers.
+/// This member's lineage, and what it knows of those of its peers.
 #[derive(Debug)]
 pub(super) struct Introductions {
-    history: Lineage,
+    lineage: Lineage,
     /// Index at which it ended when this member started.
     start_index: u64,
-    /// True if the history has changed in a way that the log may not show any more at the next start.
+    /// True if the lineage has changed in a way that the log may not show any more at the next start.
     is_unstored: bool,
     peers: BTreeMap<u64, Peer>,
     due: Vec<MemberId>,
@@ -75,18 +75,18 @@ struct Peer {
     is_down: bool,
     /// True if its last lineage summary had a leader.
     has_leader: bool,
-    /// Its last lineage summary in words, if the two histories could not be compared.
+    /// Its last lineage summary in words, if the two lineages could not be compared.
     description: String,
 }
 
-/// Result of comparing a peer's history with this member's.
+/// Result of comparing a peer's lineage with this member's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum HistoryCheck {
+pub(super) enum LineageCheck {
     /// The peer has not responded yet.
     Pending,
-    /// The histories show whether the peer belongs to this cluster.
+    /// The lineages show whether the peer belongs to this cluster.
     Conclusive,
-    /// One of the two has no history that can be compared.
+    /// One of the two has no lineage that can be compared.
     Inconclusive,
 }
 
@@ -95,11 +95,11 @@ enum Acquaintance {
     #[default]
     Unmet,
     Untold,
-    /// It has the same history.
+    /// It has the same lineage.
     InLine,
-    /// Too little is known to compare the two histories.
+    /// Too little is known to compare the two lineages.
     Unproven,
-    /// It has another history, with a leader since this time.
+    /// It has another lineage, with a leader since this time.
     Foreign(Option<u64>),
 }
 
@@ -133,13 +133,13 @@ impl Introductions {
 #[doc(hidden)]
 impl Member {
     /// Starts the exchange of lineage summaries. `remotes` are the members of a cluster that this one joins.
-    pub(super) fn expect_introductions(&mut self, mut history: Lineage, remotes: &[pb::Member]) {
+    pub(super) fn expect_introductions(&mut self, mut lineage: Lineage, remotes: &[pb::Member]) {
         let others = remotes.iter().filter(|m| m.id != self.config.member_id.0);
-        history.owner = self.config.member_id.0;
-        history.skip_to(self.applied.index, self.applied.term);
+        lineage.owner = self.config.member_id.0;
+        lineage.skip_to(self.applied.index, self.applied.term);
         self.introductions = Some(Introductions {
-            start_index: history.index,
-            history,
+            start_index: lineage.index,
+            lineage,
             is_unstored: false,
             peers: others.map(|m| (m.id, Peer::default())).collect(),
             due: Vec::new(),
@@ -153,22 +153,22 @@ impl Member {
         state.map_or_else(Vec::new, |state| std::mem::take(&mut state.due))
     }
 
-    /// Returns the history if the caller should store it for the next start. That need not be durable at once.
-    pub(super) fn take_unstored_history(&mut self) -> Option<Lineage> {
+    /// Returns the lineage if the caller should store it for the next start. That need not be durable at once.
+    pub(super) fn take_unstored_lineage(&mut self) -> Option<Lineage> {
         let state = self.introductions.as_mut()?;
-        std::mem::take(&mut state.is_unstored).then(|| state.history.clone())
+        std::mem::take(&mut state.is_unstored).then(|| state.lineage.clone())
     }
 
     /// Returns the lineage summary that this member sends to its peers.
     pub fn history_summary(&self) -> LineageSummary {
-        let history = self.introductions.as_ref().map(|state| &state.history);
+        let lineage = self.introductions.as_ref().map(|state| &state.lineage);
         let own_member = self.stores.cluster.member(self.config.member_id.0);
         let peer_url = own_member.and_then(|member| member.peer_urls.first());
         LineageSummary {
             peer_url: peer_url.cloned().unwrap_or_default(),
             cluster_id: self.config.cluster_id.0,
             member_id: self.config.member_id.0,
-            history: history.cloned().unwrap_or_default(),
+            history: lineage.cloned().unwrap_or_default(),
             revision: self.stores.kv.current_revision(),
             later_writes: 0,
             is_running: true,
@@ -222,15 +222,15 @@ impl Member {
         if !summary.is_running {
             return self.note_starting_peer(summary);
         }
-        let history = &mut state.history;
-        // Two histories can have the same term. Only entries that raft has accepted show that the leader continues this one.
-        if id == raft.leader_id && history.term == raft.term && history.index > state.start_index {
-            state.is_unstored |= history.adopt(&summary.history);
+        let lineage = &mut state.lineage;
+        // Two lineages can have the same term. Only entries that raft has accepted show that the leader continues this one.
+        if id == raft.leader_id && lineage.term == raft.term && lineage.index > state.start_index {
+            state.is_unstored |= lineage.adopt(&summary.history);
         }
-        state.is_unstored |= history.complete_from(&summary.history);
-        state.is_unstored |= history.add_witness(&summary.history);
-        let is_in_line = history.is_in_line_with(&summary.history);
-        let description = is_in_line.is_none().then(|| summary.describe(history));
+        state.is_unstored |= lineage.complete_from(&summary.history);
+        state.is_unstored |= lineage.add_witness(&summary.history);
+        let is_in_line = lineage.is_in_line_with(&summary.history);
+        let description = is_in_line.is_none().then(|| summary.describe(lineage));
         let Some(peer) = state.peer(id, members) else {
             return;
         };
@@ -253,7 +253,7 @@ impl Member {
         };
         if is_in_line == Some(false) {
             let is_outvoted = led_since_ms.is_some_and(|since_ms| now_ms >= since_ms + OUTVOTED_MS);
-            self.meet_other_history(summary, is_outvoted, !was_foreign);
+            self.handle_other_lineage(summary, is_outvoted, !was_foreign);
         } else if self.is_leader() {
             // The peer may have just started. It cannot serve before it knows the leader.
             self.node.ping();
@@ -273,7 +273,12 @@ impl Member {
 
     /// Handles a peer with another lineage: reports it the first time (`is_first`), and stops this member if it must yield. It must
     /// if it `is_outvoted`, or if only the peer has client data.
-    fn meet_other_history(&mut self, summary: &LineageSummary, is_outvoted: bool, is_first: bool) {
+    fn handle_other_lineage(
+        &mut self,
+        summary: &LineageSummary,
+        is_outvoted: bool,
+        is_first: bool,
+    ) {
         let id = MemberId(summary.member_id);
         if is_first {
             self.report_ignored_peers();
@@ -301,7 +306,7 @@ impl Member {
             .node
             .store()
             .entries_between(self.applied.index, u64::MAX);
-        state.history.is_blank && unapplied.all(|entry| Step::from(entry).is_blank())
+        state.lineage.is_blank && unapplied.all(|entry| Step::from(entry).is_blank())
     }
 
     /// Returns true if raft may exchange messages with a peer.
@@ -312,7 +317,7 @@ impl Member {
     }
 
     /// Returns true if a message may go to raft. Asks its sender if that is not introduced.
-    pub(super) fn admit_by_history(&mut self, message: &Message) -> bool {
+    pub(super) fn admit_by_lineage(&mut self, message: &Message) -> bool {
         use MessageType::{MsgPreVoteResp, MsgProp, MsgVoteResp};
         let from = message.from();
         let now_ms = self.now_ms;
@@ -338,7 +343,7 @@ impl Member {
         message.r#type() == MsgProp && self.leads_in(message.term())
     }
 
-    /// Returns true if a voter has committed entries that this log lacks. Only voters that have lost them, or have another history, would
+    /// Returns true if a voter has committed entries that this log lacks. Only voters that have lost them, or have another lineage, would
     /// elect this member.
     fn lacks_committed_entries(&self) -> bool {
         let Some(state) = &self.introductions else {
@@ -365,7 +370,7 @@ impl Member {
             state.peers.entry(member.id).or_default();
         }
         // An untracked lineage can be replaced with that of the leader of its term.
-        let needs_leader_summary = state.history.is_untracked() && state.history.term == raft.term;
+        let needs_leader_summary = state.lineage.is_untracked() && state.lineage.term == raft.term;
         let mut requests = Vec::new();
         for (&id, peer) in &mut state.peers {
             let link_ms = self.active_peers.0.get(&MemberId(id)).copied();
@@ -407,8 +412,8 @@ impl Member {
         self.report_ignored_peers();
     }
 
-    /// Adds an applied entry to the history.
-    pub(super) fn record_history(&mut self, entry: &Entry) {
+    /// Adds an applied entry to the lineage.
+    pub(super) fn extend_lineage(&mut self, entry: &Entry) {
         let Some(state) = &mut self.introductions else {
             return;
         };
@@ -416,21 +421,21 @@ impl Member {
             revision: self.stores.kv.current_revision(),
             unix_ms: self.config.start_unix_ms + (self.now_ms - self.started_ms),
         };
-        state.is_unstored |= entry.term > state.history.term;
-        let begins_branch = state.history.record(entry.into(), now);
+        state.is_unstored |= entry.term > state.lineage.term;
+        let begins_branch = state.lineage.record(entry.into(), now);
         if begins_branch {
             self.renew_introductions();
         }
     }
 
     /// Advances the lineage to an installed snapshot. Forgets its branches first, unless the leader is known to share them.
-    pub(super) fn skip_history(&mut self) {
+    pub(super) fn skip_lineage(&mut self) {
         if let Some(state) = &mut self.introductions {
             let leader = state.peers.get(&self.node.raft.leader_id);
             if leader.is_none_or(|peer| peer.acquaintance != Acquaintance::InLine) {
-                state.history.forget();
+                state.lineage.forget();
             }
-            state.history.skip_to(self.applied.index, self.applied.term);
+            state.lineage.skip_to(self.applied.index, self.applied.term);
             self.renew_introductions();
         }
     }
@@ -462,7 +467,7 @@ impl Member {
 }
 
 impl Peer {
-    /// Returns true if it has told its history, and that is not known to be another one.
+    /// Returns true if it has told its lineage, and that is not known to be another one.
     fn is_admitted(&self) -> bool {
         matches!(
             self.acquaintance,

@@ -71,7 +71,7 @@ impl Member {
     /// Applies the options, and the committed entries of the recovered log.
     pub(super) fn start_with(&mut self, options: MemberOptions) {
         let MemberOptions {
-            history,
+            history: lineage,
             remotes,
             is_new_history,
             expects_member_lists,
@@ -112,8 +112,8 @@ impl Member {
         if is_new_history {
             self.set_new_history();
         }
-        if let Some(history) = history {
-            self.expect_introductions(history, &remotes);
+        if let Some(lineage) = lineage {
+            self.expect_introductions(lineage, &remotes);
         }
     }
 }

@@ -47,7 +47,7 @@ impl Member {
             long_write: self.take_long_write(),
             list_job: self.callers.list_jobs.start_next(&self.stores.lessor),
             introductions: self.take_introductions(),
-            unstored_history: self.take_unstored_history(),
+            unstored_history: self.take_unstored_lineage(),
             own_revisions,
             skipped_revisions,
             feed_replies: std::iter::from_fn(|| self.take_feed_reply()).collect(),

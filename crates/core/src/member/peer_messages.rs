@@ -63,7 +63,7 @@ impl Member {
         let own = self.config.member_id;
         let kind = message_validation::validate(&message, own, |id| cluster.is_removed(id))?;
         self.check_sender(&message)?;
-        if !self.admit_by_history(&message) || self.drop_if_suspended(&message) {
+        if !self.admit_by_lineage(&message) || self.drop_if_suspended(&message) {
             return Ok(());
         }
         if !self.admit_message(&message) || self.is_outdated_rejection(kind, &message) {

@@ -223,7 +223,7 @@ impl Member {
         self.reset_compactions();
         self.update_cluster_status();
         self.finish_publishing_by_snapshot();
-        self.skip_history();
+        self.skip_lineage();
         self.skip_own_revisions(old.kv.current_revision());
         self.forget_bound_writes();
         self.shared_status.set_alarms(self.stores.alarm_list());

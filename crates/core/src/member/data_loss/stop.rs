@@ -3,21 +3,21 @@ use quorate_proto::MemberId;
 
 use super::{ADVICE, Member};
 use crate::actions::FailureKind;
-use crate::member::introductions::HistoryCheck;
+use crate::member::introductions::LineageCheck;
 
 impl Member {
     /// Discards the evidence of member lists where the histories are conclusive, and otherwise stops this member if it must.
     pub(in crate::member) fn judge_ignored_members(&mut self) {
         for (id, evidence) in self.data_loss.ignored_members.clone() {
             let is_unpublished = self.data_loss.is_unpublished;
-            let must_stop = match self.check_history_of(id) {
-                HistoryCheck::Conclusive => {
+            let must_stop = match self.check_lineage_of(id) {
+                LineageCheck::Conclusive => {
                     self.data_loss.ignored_members.remove(&id);
                     false
                 }
-                HistoryCheck::Pending => is_unpublished && self.may_be_stopped_by(id),
+                LineageCheck::Pending => is_unpublished && self.may_be_stopped_by(id),
                 // An empty member may list none of the members that its cluster has by now.
-                HistoryCheck::Inconclusive => {
+                LineageCheck::Inconclusive => {
                     let has_live_cluster = evidence.has_own_quorum && self.may_have_leader(id);
                     self.may_be_stopped_by(id) || (is_unpublished && has_live_cluster)
                 }

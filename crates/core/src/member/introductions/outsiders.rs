@@ -1,20 +1,20 @@
-//! Peers that may hold another history: what is known of them, whether they can stop this member, and their report.
+//! Peers that may hold another lineage: what is known of them, whether they can stop this member, and their report.
 use quorate_proto::MemberId;
 
-use super::{Acquaintance, HistoryCheck, Member};
+use super::{Acquaintance, LineageCheck, Member};
 use crate::actions::LogEvent;
 use crate::condition::IgnoredPeer;
 use crate::history::LineageSummary;
 
 impl Member {
-    /// Records that a peer which is starting has another history, so that the reason of its exit can be reported.
+    /// Records that a peer which is starting has another lineage, so that the reason of its exit can be reported.
     pub(super) fn note_starting_peer(&mut self, summary: &LineageSummary) {
         let members = self.stores.cluster.members().count();
         let Some(state) = &mut self.introductions else {
             return;
         };
         if summary.history.is_blank
-            || state.history.is_in_line_with(&summary.history) != Some(false)
+            || state.lineage.is_in_line_with(&summary.history) != Some(false)
         {
             return;
         }
@@ -44,7 +44,7 @@ impl Member {
             || (self.is_sole_voter() && self.is_blank())
     }
 
-    /// Returns true if this member must yield to a peer that has another history and a leader. The first member of a grown
+    /// Returns true if this member must yield to a peer that has another lineage and a leader. The first member of a grown
     /// cluster bootstraps alone when it loses its disk, and must not stop the voters that can still form a quorum.
     pub(super) fn may_be_outvoted_by(&self, summary: &LineageSummary) -> bool {
         if self.has_live_leader() {
@@ -59,31 +59,31 @@ impl Member {
             .is_some_and(|origin| origin.is_empty());
         let has_bootstrapped_alone = summary.is_sole_voter
             && has_empty_origin
-            && !summary.history.shares_a_branch(&state.history);
+            && !summary.history.shares_a_branch(&state.lineage);
         let has_quorum_without_peer = self.stores.cluster.voters().count() >= 3;
         !(has_bootstrapped_alone && has_quorum_without_peer)
     }
 
     /// Returns whether comparing lineages has shown if peer `id` belongs to this cluster.
-    pub(in crate::member) fn check_history_of(&self, id: u64) -> HistoryCheck {
+    pub(in crate::member) fn check_lineage_of(&self, id: u64) -> LineageCheck {
         let Some(state) = &self.introductions else {
-            return HistoryCheck::Inconclusive;
+            return LineageCheck::Inconclusive;
         };
         match state.peers.get(&id).map(|peer| peer.acquaintance) {
-            None | Some(Acquaintance::Unmet) => HistoryCheck::Pending,
-            Some(Acquaintance::Foreign(_)) => HistoryCheck::Conclusive,
-            // Before its first branch, a history is in line with all that have its origin.
-            Some(Acquaintance::InLine) if !state.history.branches.is_empty() => {
-                HistoryCheck::Conclusive
+            None | Some(Acquaintance::Unmet) => LineageCheck::Pending,
+            Some(Acquaintance::Foreign(_)) => LineageCheck::Conclusive,
+            // Before its first branch, a lineage is in line with all that have its origin.
+            Some(Acquaintance::InLine) if !state.lineage.branches.is_empty() => {
+                LineageCheck::Conclusive
             }
             Some(Acquaintance::InLine | Acquaintance::Unproven | Acquaintance::Untold) => {
-                HistoryCheck::Inconclusive
+                LineageCheck::Inconclusive
             }
         }
     }
 
     /// Describes this member's data and that of a peer, if it is unknown which of the two is the cluster's. Returns `None` if they have
-    /// one history, or if no client has written to this member.
+    /// one lineage, or if no client has written to this member.
     pub(in crate::member) fn describe_doubt(&self, id: u64) -> Option<String> {
         let state = self.introductions.as_ref()?;
         if self.is_blank() {
@@ -94,7 +94,7 @@ impl Member {
             Some(peer) if peer.acquaintance == Acquaintance::Unproven => &peer.description,
             _ => "the lineage is unknown",
         };
-        let own_text = self.history_summary().describe(&state.history);
+        let own_text = self.history_summary().describe(&state.lineage);
         Some(format!(
             "Here, {own_text}. At member {}, {peer_text}",
             MemberId(id)

@@ -86,10 +86,12 @@ impl<W: Default> Histogram<W> {
 
     /// Returns the current state, with the bounds and `sum` divided by `unit`.
     fn read(&self, sum: f64, unit: f64) -> HistogramSnapshot {
-        let buckets = self.buckets.iter();
-        let (bounds, counts): (_, Vec<u64>) = buckets
-            .map(|(bound, count)| (bound / unit, count.get()))
-            .unzip();
+        let mut bounds = Vec::with_capacity(self.buckets.len());
+        let mut counts = Vec::with_capacity(self.buckets.len());
+        for (bound, count) in &self.buckets {
+            bounds.push(bound / unit);
+            counts.push(count.get());
+        }
         HistogramSnapshot {
             bounds,
             // The count must not be below the sum of the buckets, even while other threads observe.
@@ -112,6 +114,7 @@ impl Histogram<AnyThread> {
             bucket.add(1);
         }
         self.count.add(1);
+        // There is no atomic `f64`, so the sum is updated through its bits.
         let add = |bits| Some((f64::from_bits(bits) + value).to_bits());
         let result = self
             .sum
@@ -182,12 +185,14 @@ impl Histogram<OneThread> {
 
     /// Returns the sum of several histograms of nanoseconds, in seconds. They must have the same bounds.
     pub fn sum_in_seconds<'a>(all: impl IntoIterator<Item = &'a Self>) -> HistogramSnapshot {
-        let snapshots = all.into_iter().map(Self::snapshot_in_seconds);
-        let sum = snapshots.reduce(|mut sum, one| {
-            sum.merge(&one);
-            sum
-        });
-        sum.unwrap_or_else(|| HistogramSnapshot::empty(1.0, 1.0, 0))
+        let mut snapshots = all.into_iter().map(Self::snapshot_in_seconds);
+        let Some(mut sum) = snapshots.next() else {
+            return HistogramSnapshot::empty(1.0, 1.0, 0);
+        };
+        for snapshot in snapshots {
+            sum.merge(&snapshot);
+        }
+        sum
     }
 }
 

@@ -170,28 +170,33 @@ fn cpu_ticks() -> Option<f64> {
 
 /// Returns the start time of this process, in seconds since 1970.
 fn started_unix_s() -> Option<f64> {
+    /// Field of `/proc/self/stat` with the start time, in clock ticks since the boot.
+    const START_TIME_FIELD: usize = 22;
     let system = fs::read_to_string("/proc/stat").ok()?;
     let boot = system
         .lines()
         .find_map(|line| line.strip_prefix("btime "))?;
     let boot_s: f64 = boot.trim().parse().ok()?;
-    Some(boot_s + stat_field(22)? / TICKS_PER_SECOND)
+    Some(boot_s + stat_field(START_TIME_FIELD)? / TICKS_PER_SECOND)
 }
 
 /// Returns the bytes received and sent in the network namespace of this process, like Go's client library.
 fn network_bytes() -> Option<[u64; 2]> {
+    /// Columns of the byte counts in the line of a device.
+    const RECEIVED_COLUMN: usize = 0;
+    const SENT_COLUMN: usize = 8;
     let devices = fs::read_to_string("/proc/self/net/dev").ok()?;
-    let mut sums = [0; 2];
-    for (_, counts) in devices.lines().filter_map(|line| line.split_once(':')) {
-        let counts: Vec<u64> = counts
+    let mut received = 0;
+    let mut sent = 0;
+    for (_device, columns) in devices.lines().filter_map(|line| line.split_once(':')) {
+        let counts: Vec<u64> = columns
             .split_whitespace()
             .filter_map(|count| count.parse().ok())
             .collect();
-        for (sum, at) in sums.iter_mut().zip([0, 8]) {
-            *sum += counts.get(at).copied().unwrap_or(0);
-        }
+        received += counts.get(RECEIVED_COLUMN).copied().unwrap_or(0);
+        sent += counts.get(SENT_COLUMN).copied().unwrap_or(0);
     }
-    Some(sums)
+    Some([received, sent])
 }
 
 #[cfg(test)]

@@ -29,17 +29,18 @@ const SECTIONS: &[(&str, &[&str])] = &[
 
 /// Returns the text of `docs/reference/metrics.md`.
 pub fn reference_page() -> String {
-    let of = |origin| {
+    let with_origin = |origin| {
         FAMILIES
             .iter()
             .filter(move |family| family.origin == origin)
     };
     let mut page = format!("{INTRODUCTION}\n## Quorate's own metrics\n");
-    page += &table(of(Origin::Own));
+    page += &table(with_origin(Origin::Own));
     page += "\n## etcd's metrics\n";
     for (title, _) in SECTIONS {
         page += &format!("\n### {title}\n");
-        page += &table(of(Origin::Etcd).filter(|family| section(family.name) == Some(title)));
+        let in_section = |family: &&Family| section(family.name) == Some(title);
+        page += &table(with_origin(Origin::Etcd).filter(in_section));
     }
     page + &placeholders()
 }
@@ -53,6 +54,7 @@ fn section(name: &str) -> Option<&'static str> {
         .map(|(title, _)| title)
 }
 
+/// Returns a Markdown table of metrics, each with its help text and its note.
 fn table<'a>(families: impl Iterator<Item = &'a Family>) -> String {
     let mut table = "\n| Metric | Type | Labels | Description |\n|---|---|---|---|\n".to_owned();
     for family in families {
@@ -65,6 +67,7 @@ fn table<'a>(families: impl Iterator<Item = &'a Family>) -> String {
     table
 }
 
+/// Returns the table row of a metric, with `text` in the last column.
 fn row(family: &Family, text: &str) -> String {
     let labels = family.labels.iter().map(|label| format!("`{label}`"));
     let labels = labels.collect::<Vec<_>>().join(", ");
@@ -75,6 +78,7 @@ fn row(family: &Family, text: &str) -> String {
     )
 }
 
+/// Returns the section that lists the placeholders with their reasons.
 fn placeholders() -> String {
     let mut section = "\n## Placeholders\n\nThese metrics are always 0. They are exported so that existing dashboards and alerts keep working.\n\n\
         | Metric | Type | Labels | Reason |\n|---|---|---|---|\n".to_owned();

@@ -181,31 +181,8 @@ impl TextEncoder {
     pub fn finish(mut self) -> String {
         self.families.sort_by(|a, b| a.name.cmp(&b.name));
         let mut out = String::new();
-        for group in self.families.chunk_by(|a, b| a.name == b.name) {
-            let is_shown = |family: &&Metric| {
-                !family.is_placeholder || group.iter().all(|other| other.is_placeholder)
-            };
-            let shown: Vec<&Metric> = group.iter().filter(is_shown).collect();
-            let totals: Vec<u64> = shown.iter().filter_map(|f| f.total).collect();
-            let histograms = sum_histograms(&shown);
-            let is_empty = histograms.is_empty() && shown.iter().all(|f| f.samples.is_empty());
-            if totals.is_empty() && is_empty {
-                continue;
-            }
-            let Metric {
-                name, kind, help, ..
-            } = shown[0];
-            let kind = kind.name();
-            // Writing to a string cannot fail.
-            let _ = writeln!(out, "# HELP {name} {}", escape_help(help));
-            let _ = writeln!(out, "# TYPE {name} {kind}");
-            if !totals.is_empty() {
-                let _ = writeln!(out, "{name} {}", format_number(to_f64(totals.iter().sum())));
-            }
-            out.extend(shown.iter().map(|f| &*f.samples));
-            for (labels, histogram) in &histograms {
-                write_histogram(&mut out, name, labels, histogram);
-            }
+        for parts in self.families.chunk_by(|a, b| a.name == b.name) {
+            write_metric(&mut out, parts);
         }
         out
     }
@@ -238,6 +215,37 @@ impl TextEncoder {
     }
 }
 
+/// Writes one metric from the `parts` that its sources have written. Writes nothing if it has no samples.
+fn write_metric(out: &mut String, parts: &[Metric]) {
+    let has_only_placeholders = parts.iter().all(|part| part.is_placeholder);
+    let shown: Vec<&Metric> = parts
+        .iter()
+        .filter(|part| has_only_placeholders || !part.is_placeholder)
+        .collect();
+    let totals: Vec<u64> = shown.iter().filter_map(|part| part.total).collect();
+    let histograms = sum_histograms(&shown);
+    let has_sample_lines = shown.iter().any(|part| !part.samples.is_empty());
+    if totals.is_empty() && histograms.is_empty() && !has_sample_lines {
+        return;
+    }
+    let Metric {
+        name, kind, help, ..
+    } = shown[0];
+    // Writing to a string cannot fail.
+    let _ = writeln!(out, "# HELP {name} {}", escape_help(help));
+    let _ = writeln!(out, "# TYPE {name} {}", kind.name());
+    if !totals.is_empty() {
+        let total = totals.iter().sum();
+        write_line(out, name, "", to_f64(total));
+    }
+    for part in &shown {
+        out.push_str(&part.samples);
+    }
+    for (labels, histogram) in &histograms {
+        write_histogram(out, name, labels, histogram);
+    }
+}
+
 /// Returns labels as text, without the braces.
 fn label_text(labels: &[(&str, &str)]) -> String {
     let pairs = labels.iter();
@@ -247,6 +255,7 @@ fn label_text(labels: &[(&str, &str)]) -> String {
     pairs.join(",")
 }
 
+/// Writes the line of one sample. `labels` is their text without the braces.
 fn write_line(out: &mut String, name: &str, labels: &str, value: f64) {
     let (open, close) = if labels.is_empty() {
         ("", "")
@@ -269,14 +278,15 @@ fn sum_histograms(families: &[&Metric]) -> Vec<(String, HistogramSnapshot)> {
     merged
 }
 
+/// Writes the lines of a histogram: its cumulative buckets, its sum and its count.
 fn write_histogram(out: &mut String, name: &str, labels: &str, histogram: &HistogramSnapshot) {
     let comma = if labels.is_empty() { "" } else { "," };
     let bucket = format!("{name}_bucket");
-    let mut below = 0;
+    let mut cumulative_count = 0;
     for (bound, count) in histogram.bounds.iter().zip(&histogram.counts) {
-        below += count;
+        cumulative_count += count;
         let labels = format!("{labels}{comma}le=\"{}\"", format_number(*bound));
-        write_line(out, &bucket, &labels, to_f64(below));
+        write_line(out, &bucket, &labels, to_f64(cumulative_count));
     }
     let labels_inf = format!("{labels}{comma}le=\"+Inf\"");
     write_line(out, &bucket, &labels_inf, to_f64(histogram.count));
@@ -309,6 +319,7 @@ fn escape_help(help: &str) -> String {
 /// Formats a number as Go does with format `g` and the shortest exact precision. Bucket bounds are labels, which must
 /// match etcd's letter by letter.
 fn format_number(value: f64) -> String {
+    /// Exponents of the numbers that are written without one.
     const PLAIN: std::ops::Range<i32> = -4..6;
     if value.is_nan() {
         return "NaN".to_owned();

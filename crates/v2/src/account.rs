@@ -124,7 +124,8 @@ impl GoStruct for Role {
         match name {
             "role" => read_value(&mut self.name, object),
             "permissions" => {
-                read_struct(object).map(|read| self.permissions = read.unwrap_or_default())
+                self.permissions = read_struct(object)?.unwrap_or_default();
+                Ok(())
             }
             _ => skip_value(object),
         }
@@ -138,7 +139,10 @@ impl GoStruct for Permissions {
         object: &mut A,
     ) -> FieldResult<'de, A> {
         match name {
-            "kv" => read_struct(object).map(|read| self.kv = read.unwrap_or_default()),
+            "kv" => {
+                self.kv = read_struct(object)?.unwrap_or_default();
+                Ok(())
+            }
             _ => skip_value(object),
         }
     }

@@ -70,7 +70,9 @@ pub(crate) fn put_role(layout: &Layout, role: &Role) -> RequestOp {
 
 /// Keeps only the first of equal roles, and gives the user `root` its role, whatever is stored.
 fn normalize_roles(user: &mut User) {
-    if let Some(roles) = user.roles.as_mut().filter(|roles| roles.len() > 1) {
+    if let Some(roles) = &mut user.roles
+        && roles.len() > 1
+    {
         let mut seen = BTreeSet::new();
         roles.retain(|role| seen.insert(role.clone()));
     }
@@ -136,15 +138,12 @@ impl Tree<'_> {
         is_recursive: bool,
     ) -> Result<bool, Error> {
         let Some(user) = user else {
-            return Ok(self
-                .role(GUEST)?
-                .is_some_and(|role| role.allows(path, is_write, false)));
+            let guest = self.role(GUEST)?;
+            return Ok(guest.is_some_and(|role| role.allows(path, is_write, false)));
         };
         for name in user.roles.iter().flatten() {
-            if self
-                .role(name)?
-                .is_some_and(|role| role.allows(path, is_write, is_recursive))
-            {
+            let role = self.role(name)?;
+            if role.is_some_and(|role| role.allows(path, is_write, is_recursive)) {
                 return Ok(true);
             }
         }
@@ -158,6 +157,7 @@ impl Tree<'_> {
     pub fn plan_auth(&self, request: &AuthRequest) -> Result<AuthPlan, Error> {
         let layout = self.layout;
         let (ops, status, body) = match (request.call, &request.target) {
+            // The lists can only be read.
             (AuthCall::Get, target) | (_, target @ (AuthTarget::Users | AuthTarget::Roles)) => {
                 return Ok(AuthPlan {
                     txn: None,
@@ -166,7 +166,8 @@ impl Tree<'_> {
                 });
             }
             (call, AuthTarget::Enable) => {
-                (self.switch_auth(call == AuthCall::Put)?, 200, String::new())
+                let enables = call == AuthCall::Put;
+                (self.switch_auth(enables)?, 200, String::new())
             }
             (AuthCall::Put, AuthTarget::User(_)) => {
                 let (user, status) = self.changed_user(&request.user)?;
@@ -178,11 +179,10 @@ impl Tree<'_> {
             }
             (AuthCall::Put, AuthTarget::Role(_)) => match self.changed_role(&request.role)? {
                 Some(role) => (vec![put_role(layout, &role)], 200, line(&role)),
-                None => (
-                    vec![put_role(layout, &request.role.role)],
-                    201,
-                    line(&request.role),
-                ),
+                None => {
+                    let new_role = &request.role.role;
+                    (vec![put_role(layout, new_role)], 201, line(&request.role))
+                }
             },
             (AuthCall::Delete, AuthTarget::User(name)) => {
                 (self.delete_user(name)?, 200, String::new())
@@ -209,6 +209,7 @@ impl Tree<'_> {
         match &request.target {
             AuthTarget::User(name) => keys.push(layout.user(name)),
             AuthTarget::Role(name) => keys.push(layout.role(name)),
+            // Enabling authentication depends on these two.
             _ => keys.extend([layout.user(ROOT), layout.role(GUEST)]),
         }
         let mut compare = vec![self.same_indexes()];
@@ -246,7 +247,8 @@ impl Tree<'_> {
     /// Decodes all JSON records in a key range, and skips invalid ones.
     fn all<T: GoStruct>(&self, range: (Bytes, Bytes)) -> Result<Vec<T>, Error> {
         let (key, range_end) = range;
-        let records = self.records(key, range_end, false, &mut { LIST_LIMIT })?;
+        let mut limit = LIST_LIMIT;
+        let records = self.records(key, range_end, false, &mut limit)?;
         Ok(records
             .iter()
             .filter_map(|record| from_go_json(&record.value))
@@ -276,40 +278,40 @@ impl Tree<'_> {
             AuthTarget::User(name) => {
                 let user = self.existing_user(name)?;
                 self.charge_roles(&user, &mut bytes_left)?;
-                let roles = user
-                    .roles
-                    .iter()
-                    .flatten()
-                    .map(|role| self.existing_role(role));
-                let roles = roles.collect::<Result<_, _>>()?;
+                let mut roles = Vec::new();
+                for role_name in user.roles.iter().flatten() {
+                    roles.push(self.existing_role(role_name)?);
+                }
                 line(&UserWithRoles {
                     user: user.name,
                     roles,
                 })
             }
             AuthTarget::Roles => {
-                let mut roles: Vec<Role> = self.all(self.layout.all_of("/003/k//2/roles"))?;
+                let mut roles: Vec<Role> = self.all(self.layout.all_roles())?;
                 roles.push(Role::with_all_permissions(ROOT));
                 roles.sort_by(|a, b| a.name.cmp(&b.name));
                 format!("{{\"roles\":{}}}\n", to_go_json(&roles))
             }
             AuthTarget::Users => {
                 let mut users = Vec::new();
-                for mut user in self.all::<User>(self.layout.all_of("/003/k//2/users"))? {
+                for mut user in self.all::<User>(self.layout.all_users())? {
                     normalize_roles(&mut user);
                     self.charge_roles(&user, &mut bytes_left)?;
-                    let roles = user
-                        .roles
-                        .iter()
-                        .flatten()
-                        .filter_map(|role| self.role(role).transpose());
-                    let roles = roles.collect::<Result<_, _>>()?;
+                    // Unlike a single user, the list leaves out roles that do not exist.
+                    let mut roles = Vec::new();
+                    for role_name in user.roles.iter().flatten() {
+                        if let Some(role) = self.role(role_name)? {
+                            roles.push(role);
+                        }
+                    }
                     users.push(UserWithRoles {
                         user: user.name,
                         roles,
                     });
                 }
-                let users = Some(users).filter(|users| !users.is_empty());
+                // An empty list is `null`, as in Go.
+                let users = (!users.is_empty()).then_some(users);
                 format!("{{\"users\":{}}}\n", to_go_json(&users))
             }
         })
@@ -342,9 +344,12 @@ impl Tree<'_> {
 
     /// Returns the user that a `PUT` creates or changes, and the status of the response. Stores nothing.
     fn changed_user(&self, body: &UserBody) -> Result<(User, u16), Error> {
-        let new = &body.user;
-        let name = &body.user.name;
-        let has_roles = new.roles.iter().flatten().next().is_some();
+        let requested = &body.user;
+        let name = &requested.name;
+        let has_roles = requested
+            .roles
+            .as_ref()
+            .is_some_and(|roles| !roles.is_empty());
         let changes_roles = !body.grant.is_empty() || !body.revoke.is_empty();
         if has_roles && changes_roles {
             return Err(Error::message(
@@ -353,10 +358,11 @@ impl Tree<'_> {
             ));
         }
         let exists = self.user(name)?.is_some();
-        if changes_roles || (exists && !has_roles) {
+        let is_update = changes_roles || (exists && !has_roles);
+        if is_update {
             return Ok((self.merged_user(body)?, 200));
         }
-        if new.password.is_empty() {
+        if requested.password.is_empty() {
             return Err(auth_error(
                 400,
                 format!("Cannot create user {name} with an empty password"),
@@ -365,7 +371,7 @@ impl Tree<'_> {
         if exists {
             return Err(auth_error(409, format!("User {name} already exists.")));
         }
-        let mut user = new.clone();
+        let mut user = requested.clone();
         normalize_roles(&mut user);
         check_role_count(&user)?;
         Ok((user, if has_roles { 200 } else { 201 }))
@@ -376,24 +382,28 @@ impl Tree<'_> {
         let name = &body.user.name;
         let old = self.existing_user(name)?;
         let mut roles: BTreeSet<&String> = old.roles.iter().flatten().collect();
-        if let Some(role) = body.grant.iter().find(|role| !roles.insert(role)) {
-            return Err(auth_error(
-                409,
-                format!("Granting duplicate role {role} for user {name}"),
-            ));
+        for role in &body.grant {
+            let is_new = roles.insert(role);
+            if !is_new {
+                let text = format!("Granting duplicate role {role} for user {name}");
+                return Err(auth_error(409, text));
+            }
         }
-        if let Some(role) = body.revoke.iter().find(|role| !roles.remove(role)) {
-            return Err(auth_error(
-                409,
-                format!("Revoking ungranted role {role} for user {name}"),
-            ));
+        for role in &body.revoke {
+            let was_granted = roles.remove(role);
+            if !was_granted {
+                let text = format!("Revoking ungranted role {role} for user {name}");
+                return Err(auth_error(409, text));
+            }
         }
-        let has_password = !body.user.password.is_empty();
+        let password = if body.user.password.is_empty() {
+            &old.password
+        } else {
+            &body.user.password
+        };
         let user = User {
             name: name.clone(),
-            password: if has_password { &body.user } else { &old }
-                .password
-                .clone(),
+            password: password.clone(),
             roles: Some(roles.into_iter().cloned().collect()),
         };
         if !body.grant.is_empty() {
@@ -409,6 +419,7 @@ impl Tree<'_> {
     /// Returns the role after a `PUT` that changes it, or `None` if the request creates it.
     fn changed_role(&self, body: &RoleBody) -> Result<Option<Role>, Error> {
         let name = &body.role.name;
+        // A request that neither grants nor revokes anything creates the role.
         let is_creation = body
             .grant
             .iter()
@@ -428,8 +439,8 @@ impl Tree<'_> {
             };
         }
         let old = self.existing_role(name)?;
-        let [grant, revoke] =
-            [&body.grant, &body.revoke].map(|change| change.clone().unwrap_or_default().kv);
+        let grant = body.grant.clone().unwrap_or_default().kv;
+        let revoke = body.revoke.clone().unwrap_or_default().kv;
         let mut role = old.clone();
         let kv = &mut role.permissions.kv;
         merge_patterns("read", &mut kv.read, grant.read, revoke.read)?;
@@ -483,16 +494,13 @@ fn merge_patterns(
     grant: Option<Vec<String>>,
     revoke: Option<Vec<String>>,
 ) -> Result<(), Error> {
-    let mut merged: BTreeSet<String> = patterns.take().into_iter().flatten().collect();
-    if let Some(pattern) = grant
-        .iter()
-        .flatten()
-        .find(|pattern| !merged.insert((*pattern).clone()))
-    {
-        return Err(auth_error(
-            409,
-            format!("Granting duplicate {kind} permission {pattern}"),
-        ));
+    let mut merged = BTreeSet::from_iter(patterns.take().unwrap_or_default());
+    for pattern in grant.iter().flatten() {
+        let is_new = merged.insert(pattern.clone());
+        if !is_new {
+            let text = format!("Granting duplicate {kind} permission {pattern}");
+            return Err(auth_error(409, text));
+        }
     }
     for pattern in revoke.iter().flatten() {
         merged.remove(pattern);

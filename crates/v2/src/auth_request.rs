@@ -81,10 +81,11 @@ impl GoStruct for RoleBody {
         object: &mut A,
     ) -> FieldResult<'de, A> {
         match name {
-            "grant" => read_struct(object).map(|read| self.grant = read),
-            "revoke" => read_struct(object).map(|read| self.revoke = read),
-            _ => self.role.read_field(name, object),
+            "grant" => self.grant = read_struct(object)?,
+            "revoke" => self.revoke = read_struct(object)?,
+            _ => self.role.read_field(name, object)?,
         }
+        Ok(())
     }
 }
 
@@ -95,9 +96,11 @@ impl AuthTarget {
     /// The path continues after a name.
     pub fn parse(path: &[u8]) -> Result<Option<Self>, Error> {
         let path = String::from_utf8_lossy(path);
+        if path == "/enable" {
+            return Ok(Some(Self::Enable));
+        }
         let names: Vec<&str> = path.trim_end_matches('/').splitn(4, '/').collect();
         Ok(Some(match names[..] {
-            _ if path == "/enable" => Self::Enable,
             ["", "users"] => Self::Users,
             ["", "roles"] => Self::Roles,
             ["", "users", name] => Self::User(name.to_owned()),
@@ -117,20 +120,24 @@ impl AuthRequest {
         let invalid = || Error::message(400, "Invalid JSON in request body.");
         let mut user = UserBody::default();
         let mut role = RoleBody::default();
-        let mismatch = match (call, &target) {
+        let name_mismatch = |kind: &str| {
+            let text = format!("{kind} JSON name does not match the name in the URL");
+            Error::message(400, text)
+        };
+        match (call, &target) {
             (AuthCall::Put, AuthTarget::User(name)) => {
                 user = from_go_json(body).ok_or_else(invalid)?;
-                (user.user.name != *name).then_some("User")
+                if user.user.name != *name {
+                    return Err(name_mismatch("User"));
+                }
             }
             (AuthCall::Put, AuthTarget::Role(name)) => {
                 role = from_go_json(body).ok_or_else(invalid)?;
-                (role.role.name != *name).then_some("Role")
+                if role.role.name != *name {
+                    return Err(name_mismatch("Role"));
+                }
             }
-            _ => None,
-        };
-        if let Some(kind) = mismatch {
-            let text = format!("{kind} JSON name does not match the name in the URL");
-            return Err(Error::message(400, text));
+            _ => {}
         }
         Ok(Self {
             call,

@@ -46,6 +46,7 @@ impl Dump {
     ) -> Result<Self, Error> {
         let by_key: BTreeMap<_, _> = records.iter().map(|record| (&record.key, record)).collect();
         let indexes = Indexes::new(by_key.get(&layout.import).copied())?;
+        // `assemble` picks the records of each part out of all of them.
         let nodes = assemble(layout, indexes, [records; 3]).into_iter();
         let mut dump = Self {
             index: indexes.index(revision),
@@ -55,21 +56,19 @@ impl Dump {
                 .is_some_and(|switch| switch.value != "false"),
             ..Self::default()
         };
-        let users = layout.user("");
-        let roles = layout.role("");
+        let user_prefix = layout.user("");
+        let role_prefix = layout.role("");
         for record in records {
             let undecodable = || {
-                invalid(format!(
-                    "cannot decode {}",
-                    quorate_go_std::quote(&record.key)
-                ))
+                let key = quorate_go_std::quote(&record.key);
+                invalid(format!("cannot decode {key}"))
             };
-            if record.key.starts_with(&users) {
-                dump.users
-                    .push(from_go_json(&record.value).ok_or_else(undecodable)?);
-            } else if record.key.starts_with(&roles) {
-                dump.roles
-                    .push(from_go_json(&record.value).ok_or_else(undecodable)?);
+            if record.key.starts_with(&user_prefix) {
+                let user = from_go_json(&record.value).ok_or_else(undecodable)?;
+                dump.users.push(user);
+            } else if record.key.starts_with(&role_prefix) {
+                let role = from_go_json(&record.value).ok_or_else(undecodable)?;
+                dump.roles.push(role);
             }
         }
         for user in &mut dump.users {
@@ -94,7 +93,7 @@ impl Dump {
             let value = node.value.clone().unwrap_or_default();
             let undecodable = || invalid(format!("cannot decode {:?}", node.path));
             if path.starts_with(b"/1/") {
-                let path = KeyPath::parse(&path[2..])?;
+                let path = KeyPath::parse(&path[b"/1".len()..])?;
                 dump.nodes.insert(
                     path.clone(),
                     Node {
@@ -159,7 +158,9 @@ impl Dump {
         }
         for (path, node) in &self.nodes {
             let parent = path.parent();
-            if !parent.is_root() && !self.nodes.get(&parent).is_some_and(|parent| parent.is_dir) {
+            let has_directory_parent =
+                parent.is_root() || self.nodes.get(&parent).is_some_and(|parent| parent.is_dir);
+            if !has_directory_parent {
                 return Err(invalid(format!(
                     "the parent of {path:?} is not a directory"
                 )));

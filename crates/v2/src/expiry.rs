@@ -71,7 +71,8 @@ impl ExpiryQueue {
         let Some(revision) = self.revision else {
             // Changes during the load are read from the log afterwards.
             self.revision = Some(log.last_revision());
-            self.next_key = Some(layout.all_of("/ttl").0);
+            let (first_key, _) = layout.all_of("/ttl");
+            self.next_key = Some(first_key);
             return Ok(true);
         };
         if let Some(key) = self.next_key.clone() {
@@ -87,6 +88,7 @@ impl ExpiryQueue {
             &mut revisions,
         );
         if read == LogRead::Forgotten {
+            // The event log no longer has the next revision, so the queue is loaded again.
             self.revision = None;
             return Ok(true);
         }
@@ -135,9 +137,10 @@ impl ExpiryQueue {
         reader: &Reader,
         key: Bytes,
     ) -> Result<(), Error> {
+        let (_, range_end) = layout.all_of("/ttl");
         let request = RangeRequest {
             key,
-            range_end: layout.all_of("/ttl").1,
+            range_end,
             limit: STEP_ITEMS.into(),
             ..RangeRequest::default()
         };
@@ -150,6 +153,7 @@ impl ExpiryQueue {
             }
             last_key = record.key;
         }
+        // The next page starts at the smallest key after the last one.
         self.next_key = page.more.then(|| [&last_key[..], b"\0"].concat().into());
         Ok(())
     }
@@ -161,23 +165,21 @@ impl ExpiryQueue {
             return self.remove(path);
         };
         // A second load must not restart the wait of a follower.
-        if self
-            .times
-            .get(path)
-            .is_some_and(|known| known.expiration_ns == expiration_ns)
-        {
+        let known = self.times.get(path);
+        if known.is_some_and(|known| known.expiration_ns == expiration_ns) {
             return;
         }
         let mut due_ns = expiration_ns;
         if !self.is_leader {
+            // This member's clock may be ahead, so the whole TTL must also pass on it, within the assumed skew.
             let ttl_ns = i64::try_from(ttl_s)
                 .unwrap_or(i64::MAX)
                 .saturating_mul(NANOS_PER_SECOND);
             let latest_ns = expiration_ns.saturating_add(CLOCK_SKEW_NS_MAX);
-            let own_ns = now_ns
+            let local_expiration_ns = now_ns
                 .saturating_add(ttl_ns)
                 .clamp(expiration_ns, latest_ns);
-            due_ns = own_ns.saturating_add(FOLLOWER_DELAY_NS);
+            due_ns = local_expiration_ns.saturating_add(FOLLOWER_DELAY_NS);
         }
         self.schedule(
             path,

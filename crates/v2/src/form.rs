@@ -32,17 +32,17 @@ impl<'a> Form<'a> {
     /// Decodes a form body and a query, and keeps the first value of each known parameter; the body comes first. Fails at an
     /// invalid escape.
     pub(crate) fn parse(body: &'a [u8], query: &'a [u8]) -> Result<Self, Error> {
-        let mut form = Self(Default::default());
+        let mut values: [Option<Cow<'a, [u8]>>; NAMES.len()] = Default::default();
         let pairs = |text: &'a [u8]| text.split(|byte| matches!(byte, b'&' | b';'));
         for pair in pairs(body).chain(pairs(query)) {
             let mut parts = pair.splitn(2, |byte| *byte == b'=');
             let name = unescape(parts.next().unwrap_or_default(), Part::Query)?;
             let value = unescape(parts.next().unwrap_or_default(), Part::Query)?;
-            if let Some(at) = NAMES.iter().position(|known| known.as_bytes() == &*name) {
-                form.0[at].get_or_insert(value);
+            if let Some(index) = NAMES.iter().position(|known| known.as_bytes() == &*name) {
+                values[index].get_or_insert(value);
             }
         }
-        Ok(form)
+        Ok(Self(values))
     }
 
     /// Returns the decoded value of a parameter; `None` if it is absent.
@@ -83,28 +83,41 @@ impl<'a> Form<'a> {
 /// # Errors
 /// [`ErrorCode::InvalidForm`] if the type is malformed.
 pub fn is_form(content_type: &str) -> Result<bool, Error> {
-    let is_token_char = |c: char| c.is_ascii_graphic() && !"()<>@,;:\\\"/[]?=".contains(c);
+    if content_type.is_empty() {
+        return Ok(false);
+    }
     let (media_type, parameters) = content_type.split_once(';').unwrap_or((content_type, ""));
     let media_type = media_type.trim();
+    if let Err(reason) = check_media_type(media_type, parameters) {
+        let cause = format!("mime: {reason}");
+        return Err(Error::key(ErrorCode::InvalidForm, cause));
+    }
+    Ok(media_type.eq_ignore_ascii_case("application/x-www-form-urlencoded"))
+}
+
+/// Checks the syntax of `type` or `type/subtype`, and of the first of its parameters. The error is Go's text.
+fn check_media_type(media_type: &str, parameters: &str) -> Result<(), &'static str> {
+    let is_token_char = |c: char| c.is_ascii_graphic() && !"()<>@,;:\\\"/[]?=".contains(c);
+    if !media_type.starts_with(is_token_char) {
+        return Err("no media type");
+    }
     let after_type = media_type.trim_start_matches(is_token_char);
+    if !after_type.is_empty() {
+        let Some(subtype) = after_type.strip_prefix('/') else {
+            return Err("expected slash after first token");
+        };
+        if !subtype.starts_with(is_token_char) {
+            return Err("expected token after slash");
+        }
+        if !subtype.chars().all(is_token_char) {
+            return Err("unexpected content after media subtype");
+        }
+    }
     let first_parameter = parameters.split(';').next().unwrap_or("").trim();
-    let reason = match after_type.strip_prefix('/') {
-        _ if content_type.is_empty() => return Ok(false),
-        _ if after_type.len() == media_type.len() => "no media type",
-        None if !after_type.is_empty() => "expected slash after first token",
-        Some(subtype) if !subtype.starts_with(is_token_char) => "expected token after slash",
-        Some(subtype) if !subtype.chars().all(is_token_char) => {
-            "unexpected content after media subtype"
-        }
-        _ if !first_parameter.is_empty() && !first_parameter.contains('=') => {
-            "invalid media parameter"
-        }
-        _ => return Ok(media_type.eq_ignore_ascii_case("application/x-www-form-urlencoded")),
-    };
-    Err(Error::key(
-        ErrorCode::InvalidForm,
-        format!("mime: {reason}"),
-    ))
+    if !first_parameter.is_empty() && !first_parameter.contains('=') {
+        return Err("invalid media parameter");
+    }
+    Ok(())
 }
 
 /// Parses decimal digits, without a sign.

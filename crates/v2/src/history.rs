@@ -71,6 +71,7 @@ pub(crate) struct Past {
     pub(crate) is_full: bool,
     /// First revision after those that are searched or in `spans`.
     pub(crate) end: i64,
+    /// Half-open ranges of the revisions that remain to be searched, the oldest first.
     spans: VecDeque<(i64, i64)>,
     indexes: Indexes,
     changes_bytes: usize,
@@ -108,7 +109,9 @@ impl<'a> HistorySearch<'a> {
     /// Takes the saved state of the search. If there is none, or an import has happened since, begins a new search of
     /// the revisions before `end`.
     fn resume(&mut self, tree: &Tree<'_>, end: i64) -> Result<Past, Error> {
-        if let Some(past) = self.past.take().filter(|past| past.indexes == tree.indexes) {
+        if let Some(past) = self.past.take()
+            && past.indexes == tree.indexes
+        {
             return Ok(past);
         }
         let mut past = Past {
@@ -136,10 +139,14 @@ impl SearchState {
     /// # Errors
     /// Those of [`HistorySearch::advance`].
     pub fn step(&self, tree: &Tree<'_>, watch: &Watch) -> Result<Self, Error> {
-        let past = self.past.clone();
         let revision = tree.revision;
-        let mut past = HistorySearch { watch, past }.resume(tree, revision + 1)?;
+        let mut search = HistorySearch {
+            watch,
+            past: self.past.clone(),
+        };
+        let mut past = search.resume(tree, revision + 1)?;
         if past.spans.is_empty() {
+            // Continue with the revisions that have been written since the search began.
             past.extend(tree, revision + 1)?;
         }
         past.step(tree, watch)?;
@@ -149,25 +156,35 @@ impl SearchState {
         })
     }
 
-    /// Returns the search and the current tree without a read, unless more steps are needed.
+    /// Returns the finished search and the current tree, without reading the file. Returns `None` if more steps are needed:
+    /// revisions remain to be searched, or an import has happened since the last step.
     pub fn finished<'a>(
         &self,
         layout: &'a Layout,
         reader: &'a Reader,
         watch: &'a Watch,
     ) -> Option<(HistorySearch<'a>, Tree<'a>)> {
-        let past = self.past.as_ref().filter(|past| past.spans.is_empty())?;
+        let past = self.past.as_ref()?;
+        if !past.spans.is_empty() {
+            return None;
+        }
         let revision = reader.current_revision();
-        let indexes = past.indexes;
-        let past = Some(past.clone());
-        let import = |at: i64| reader.key_state(&layout.import, Revision::new(at + 1, 0));
+        let import_state_at =
+            |revision: i64| reader.key_state(&layout.import, Revision::new(revision + 1, 0));
+        if import_state_at(self.revision) != import_state_at(revision) {
+            return None;
+        }
         let tree = Tree {
             layout,
             reader,
             revision,
-            indexes,
+            indexes: past.indexes,
         };
-        (import(self.revision) == import(revision)).then_some((HistorySearch { watch, past }, tree))
+        let search = HistorySearch {
+            watch,
+            past: Some(past.clone()),
+        };
+        Some((search, tree))
     }
 }
 
@@ -197,6 +214,7 @@ impl Past {
             for change in changes.filter(|change| change.is_seen_by(watch)) {
                 self.changes_bytes += size_of::<Change>() + change.path.as_bytes().len();
                 self.changes.push(change);
+                // A long poll takes only one change.
                 if !watch.is_stream || self.changes_bytes > PAST_BYTES_MAX {
                     self.is_full = true;
                     self.spans.clear();
@@ -259,69 +277,86 @@ pub(crate) fn changes_of(layout: &Layout, revision: &RevisionEvents) -> Result<V
             is_dir,
         })
     });
-    let mut puts = revision
+    let action_put = revision
         .events
         .iter()
-        .rev()
-        .filter(|event| event.kind == EventKind::Put);
-    let Some(action) = puts.find(|event| event.key == layout.action) else {
-        let mut changes: Vec<Change> = changes.collect();
-        let removed = changes.iter().filter(|change| change.removes_directory());
-        let removed: BTreeSet<KeyPath> = removed.map(|change| change.path.clone()).collect();
-        changes.retain(|change| {
-            !change.action.is_removal() || !removed.contains(&change.path.parent())
-        });
-        for change in &mut changes {
-            change.path = change.path.detached();
-        }
-        return Ok(changes);
+        .rfind(|event| event.kind == EventKind::Put && event.key == layout.action);
+    // Only the writes of the v2 API record their action.
+    let Some(action_put) = action_put else {
+        return Ok(changes_of_v3_write(changes.collect()));
     };
-    let Some(action) = Action::from_name(&decode(&action.record)?.value) else {
+    let Some(action) = Action::from_name(&decode(&action_put.record)?.value) else {
+        // No watch sees a refresh.
         return Ok(Vec::new());
     };
     // The write's own node has the longest path of a put, or the shortest of a removal. The other keys are its new ancestors,
     // or its removed descendants.
-    let changes = changes.filter(|change| change.action.is_removal() == action.is_removal());
-    let length = |change: &Change| change.path.as_bytes().len();
-    let change = if action.is_removal() {
-        changes.min_by_key(length)
+    let candidates = changes.filter(|change| change.action.is_removal() == action.is_removal());
+    let path_len = |change: &Change| change.path.as_bytes().len();
+    let written = if action.is_removal() {
+        candidates.min_by_key(path_len)
     } else {
-        changes.max_by_key(length)
+        candidates.max_by_key(path_len)
     };
-    Ok(Vec::from_iter(change.map(|change| Change {
+    let Some(written) = written else {
+        return Ok(Vec::new());
+    };
+    Ok(vec![Change {
         action,
-        path: change.path.detached(),
-        ..change
-    })))
+        path: written.path.detached(),
+        ..written
+    }])
+}
+
+/// Leaves out the removals of nodes whose directory is removed too, and detaches the paths of the other changes.
+fn changes_of_v3_write(mut changes: Vec<Change>) -> Vec<Change> {
+    let removed_dirs: BTreeSet<KeyPath> = changes
+        .iter()
+        .filter(|change| change.removes_directory())
+        .map(|change| change.path.clone())
+        .collect();
+    changes.retain(|change| {
+        let is_removed_with_parent =
+            change.action.is_removal() && removed_dirs.contains(&change.path.parent());
+        !is_removed_with_parent
+    });
+    for change in &mut changes {
+        change.path = change.path.detached();
+    }
+    changes
 }
 
 impl Tree<'_> {
     /// Builds the event of a change from the tree before and after it; `None` if the node is not found there. `now_ns`
     /// is the event's time if the change has stored none.
     pub(crate) fn event(&self, now_ns: i64, change: &Change) -> Result<Option<Event>, Error> {
+        let before = self.at(change.revision - 1);
         let after = self.at(change.revision);
-        let prev_node = self
-            .at(change.revision - 1)
-            .find(&change.path)?
-            .map(|found| found.0);
-        let mut node = match (&prev_node, change.action.is_removal()) {
-            (Some(prev), true) => Some(prev.removed_at(after.index())),
-            (None, true) => None,
-            (_, false) => after.find(&change.path)?.map(|found| found.0),
+        let prev_node = before.find(&change.path)?.map(|(node, _)| node);
+        let node = if change.action.is_removal() {
+            prev_node
+                .as_ref()
+                .map(|prev| prev.removed_at(after.index()))
+        } else {
+            after.find(&change.path)?.map(|(node, _)| node)
         };
-        if let Some(node) = &mut node {
-            // A directory keeps its index when it is updated, but the event has the new one.
-            node.modified_index = after.index();
-        }
-        let time = after.record(&self.layout.time)?;
-        let time = time.filter(|time| time.mod_revision == change.revision);
-        let time_ns = time.and_then(|time| i64::try_from(decimal(&time.value)?).ok());
-        Ok(node.map(|node| Event {
+        let stored_time_ns = match after.record(&self.layout.time)? {
+            Some(time) if time.mod_revision == change.revision => {
+                decimal(&time.value).and_then(|time_ns| i64::try_from(time_ns).ok())
+            }
+            _ => None,
+        };
+        let Some(mut node) = node else {
+            return Ok(None);
+        };
+        // A directory keeps its index when it is updated, but the event has the new one.
+        node.modified_index = after.index();
+        Ok(Some(Event {
             action: change.action,
             node,
             prev_node,
             index: after.index(),
-            time_ns: time_ns.unwrap_or(now_ns),
+            time_ns: stored_time_ns.unwrap_or(now_ns),
         }))
     }
 
@@ -335,47 +370,60 @@ impl Tree<'_> {
         if wait_index <= self.indexes.import_index {
             return Err(self.cleared(self.indexes.import_index.saturating_add(1), wait_index));
         }
-        let asked = self
+        let requested = self
             .indexes
             .revision(wait_index)
             .max(self.indexes.import_revision + 1);
         // An event needs the revision before its own too.
-        let start = asked.max(self.reader.compact_revision() + 1);
+        let start = requested.max(self.reader.compact_revision() + 1);
+        let is_requested_compacted = requested < start;
         if start > self.revision + 1 {
-            return if start == asked {
-                Ok(start)
-            } else {
-                Err(quorate_mvcc::Error::Compacted.into())
-            };
-        }
-        let (last_revision, count_before) = self.at(start - 1).last_change()?;
-        let first_kept = self.last_change()?.1 - HISTORY_CHANGES_MAX + 1;
-        if last_revision < asked && count_before + 1 >= first_kept {
-            if asked < start && self.at(start - 1).has_compacted_change(watch, asked)? {
-                return Err(self.cleared(self.indexes.index(start), wait_index));
+            if is_requested_compacted {
+                // A compaction has overtaken this tree. The read is repeated with the current one.
+                return Err(quorate_mvcc::Error::Compacted.into());
             }
+            // The watch waits for a future index.
             return Ok(start);
         }
-        let mut oldest = start;
-        let mut end = self.revision;
-        while oldest < end {
-            let middle = oldest.midpoint(end);
-            if self.at(middle).last_change()?.1 < first_kept {
-                oldest = middle + 1;
+
+        // The history consists of the last `HISTORY_CHANGES_MAX` writes of the v2 API, which are numbered from 1.
+        let before_start = self.at(start - 1);
+        let (last_write_revision, writes_before_start) = before_start.last_change()?;
+        let (_, writes_total) = self.last_change()?;
+        let first_kept_write = writes_total - HISTORY_CHANGES_MAX + 1;
+        let misses_compacted_write = last_write_revision >= requested;
+        let is_too_old = writes_before_start + 1 < first_kept_write;
+        if misses_compacted_write || is_too_old {
+            let oldest = self.revision_of_write(first_kept_write, start)?;
+            return Err(self.cleared(self.indexes.index(oldest), wait_index));
+        }
+        if is_requested_compacted && before_start.has_compacted_change(watch, requested)? {
+            return Err(self.cleared(self.indexes.index(start), wait_index));
+        }
+        Ok(start)
+    }
+
+    /// Returns the first revision from `start` on at which the v2 API has made `write_count` writes, by a binary search.
+    fn revision_of_write(&self, write_count: i64, start: i64) -> Result<i64, Error> {
+        let mut low = start;
+        let mut high = self.revision;
+        while low < high {
+            let middle = low.midpoint(high);
+            let (_, writes_at_middle) = self.at(middle).last_change()?;
+            if writes_at_middle < write_count {
+                low = middle + 1;
             } else {
-                end = middle;
+                high = middle;
             }
         }
-        Err(self.cleared(self.indexes.index(oldest), wait_index))
+        Ok(low)
     }
 
     /// Returns true if the watch would miss a change because of a compaction at this tree's revision: the watched node
     /// was modified since the revision `from`, or this revision itself has a matching change.
     fn has_compacted_change(&self, watch: &Watch, from: i64) -> Result<bool, Error> {
-        if self
-            .find(&watch.path)?
-            .is_some_and(|(_, revision)| revision >= from)
-        {
+        let watched = self.find(&watch.path)?;
+        if watched.is_some_and(|(_, mod_revision)| mod_revision >= from) {
             return Ok(true);
         }
         for revision in read_revisions(self.reader, self.revision, self.revision + 1)? {
@@ -405,15 +453,17 @@ impl Tree<'_> {
         if to.saturating_sub(from) <= SCAN_REVISIONS_MAX {
             return Ok(vec![(from, to)]);
         }
+        // The action key leads from each write to the one before it.
         let mut spans = Vec::new();
         let mut end = to;
         loop {
-            end = self.at(end - 1).last_change()?.0;
-            if end < from {
+            let (write_revision, _) = self.at(end - 1).last_change()?;
+            if write_revision < from {
                 spans.reverse();
                 return Ok(spans);
             }
-            spans.push((end, end + 1));
+            spans.push((write_revision, write_revision + 1));
+            end = write_revision;
         }
     }
 }

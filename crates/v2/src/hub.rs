@@ -102,6 +102,7 @@ impl WatchHub {
         search: &mut HistorySearch<'_>,
     ) -> Result<WatcherId, Error> {
         if self.by_path.is_empty() {
+            // The cursor does not advance while no watcher takes changes.
             self.revision = tree.revision;
         }
         let watch = search.watch;
@@ -141,10 +142,11 @@ impl WatchHub {
     /// Reads one batch of new revisions, and queues their changes for the watchers. Returns true if more revisions remain.
     /// After an import or an error of the store, it closes all watchers.
     pub fn advance(&mut self, layout: &Layout, reader: &Reader) -> bool {
-        self.unread_revisions(reader).is_some_and(|unread| {
-            let read = read_revisions(reader, unread.start, unread.end);
-            self.advance_with(layout, reader, unread, read)
-        })
+        let Some(unread) = self.unread_revisions(reader) else {
+            return false;
+        };
+        let read = read_revisions(reader, unread.start, unread.end);
+        self.advance_with(layout, reader, unread, read)
     }
 
     /// Returns the revision up to which the hub has read the store, or `None` if no watcher takes more changes.
@@ -166,7 +168,8 @@ impl WatchHub {
         (!self.by_path.is_empty() && !unread.is_empty()).then_some(unread)
     }
 
-    /// Does the same as [`WatchHub::advance`] with the result of a read of those revisions. It does not read the file.
+    /// Does the same as [`WatchHub::advance`] with the result of a read of [`WatchHub::unread_revisions`]. It does not read the
+    /// file.
     #[doc(hidden)]
     pub fn advance_with(
         &mut self,
@@ -176,14 +179,18 @@ impl WatchHub {
         read: Result<Vec<Arc<RevisionEvents>>, Error>,
     ) -> bool {
         if start != self.revision + 1 {
+            // The cursor has moved during the read, so the caller must read again.
             return true;
         }
         let distributed = read.and_then(|read| self.distribute(layout, reader, read, end));
-        if !matches!(distributed, Ok(true)) {
+        let can_continue = matches!(distributed, Ok(true));
+        if !can_continue {
             // Clients that ask again get the reason: cleared history, new indexes, or the error of the store.
-            let open: Vec<WatcherId> = self.by_path.values().flatten().copied().collect();
-            open.iter().for_each(|id| self.close(*id));
-            self.ready.extend(open);
+            let open_ids: Vec<WatcherId> = self.by_path.values().flatten().copied().collect();
+            for id in &open_ids {
+                self.close(*id);
+            }
+            self.ready.extend(open_ids);
             return false;
         }
         self.revision + 1 < end
@@ -233,6 +240,7 @@ impl WatchHub {
             let event = UnreadEvent(change);
             match Tree::read(layout, reader, |tree| event.read(now_ns, tree)) {
                 Ok(Some(line)) => return Ok(WatchOutput::Event(self.share(&event, line))),
+                // This change has no event, so try the next one.
                 Ok(None) => {}
                 Err(Error::Store(error)) if error.would_block() => return Err(event),
                 Err(_) => self.remove(id),
@@ -291,15 +299,22 @@ impl WatchHub {
 
     /// Returns the watchers of the changed node, and the recursive watchers of its ancestors that see it.
     fn watchers_at_or_above(&self, change: &Change) -> Vec<WatcherId> {
-        let paths = [KeyPath::default(), change.path.clone()];
-        let paths = paths.into_iter().chain(change.path.ancestors());
-        let ids = paths.filter_map(|path| self.by_path.get(&path)).flatten();
-        let sees = |watcher: &Watcher| {
-            change.is_at_or_below(&watcher.watch.path, watcher.watch.is_recursive)
-        };
-        ids.filter(|id| self.watchers.get(id).is_some_and(sees))
-            .copied()
-            .collect()
+        let root = KeyPath::default();
+        let paths = [root, change.path.clone()];
+        let mut ids = Vec::new();
+        for path in paths.into_iter().chain(change.path.ancestors()) {
+            let Some(ids_at_path) = self.by_path.get(&path) else {
+                continue;
+            };
+            for id in ids_at_path {
+                if let Some(Watcher { watch, .. }) = self.watchers.get(id)
+                    && change.is_at_or_below(&watch.path, watch.is_recursive)
+                {
+                    ids.push(*id);
+                }
+            }
+        }
+        ids
     }
 
     /// Adds to `ids` the watchers of the nodes that existed inside the directory that `change` removes.
@@ -309,26 +324,26 @@ impl WatchHub {
         change: &Change,
         ids: &mut Vec<WatcherId>,
     ) -> Result<(), Error> {
-        let [first, end] = [b"/", b"0"].map(|end| [change.path.as_bytes(), end].concat());
+        let (first, end) = change.path.descendant_range();
         let inside = (Bound::Included(&first[..]), Bound::Excluded(&end[..]));
-        let mut found = Vec::new();
         for (path, watchers) in self.by_path.range::<[u8], _>(inside) {
-            if before.has_node(path, false)? || before.has_node(path, true)? {
-                found.extend(watchers);
+            let existed = before.has_node(path, false)? || before.has_node(path, true)?;
+            if existed {
+                ids.extend(watchers);
             }
         }
-        ids.append(&mut found);
         Ok(())
     }
 
     /// Queues a change for those of the watchers `ids` that started at or before its revision, and marks them as ready.
     fn deliver(&mut self, change: &Arc<Change>, ids: Vec<WatcherId>) {
         for id in ids {
-            let watcher = self.watchers.get_mut(&id);
-            let Some(watcher) = watcher.filter(|watcher| watcher.start_revision <= change.revision)
-            else {
+            let Some(watcher) = self.watchers.get_mut(&id) else {
                 continue;
             };
+            if change.revision < watcher.start_revision {
+                continue;
+            }
             if watcher.queue.is_empty() {
                 self.ready.push(id);
             }
@@ -346,9 +361,10 @@ impl WatchHub {
         if let Some(line) = self.encoded.get(&key) {
             return line.clone();
         }
-        while (self.encoded.len() >= CACHE_EVENTS_MAX || self.encoded_bytes > CACHE_BYTES_MAX)
-            && let Some((_, oldest)) = self.encoded.pop_first()
-        {
+        while self.encoded.len() >= CACHE_EVENTS_MAX || self.encoded_bytes > CACHE_BYTES_MAX {
+            let Some((_, oldest)) = self.encoded.pop_first() else {
+                break;
+            };
             self.encoded_bytes -= oldest.len();
         }
         self.encoded_bytes += line.len();

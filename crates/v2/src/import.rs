@@ -36,20 +36,39 @@ impl Import {
     pub fn new(layout: &Layout, dump: &Dump, token: u64) -> Result<Self, Error> {
         dump.check()?;
         let running = Bytes::from(format!("{IMPORT_RUNNING} {token}"));
-        let mark = |value: &Bytes| txn::put(layout.import.clone(), value.clone());
-        let levels = (layout.named("/0"), layout.named("/:"));
-        let clear = ["/created", "/ttl", "-passwords"].map(|name| layout.all_of(name));
-        let clear = clear
-            .into_iter()
-            .chain([levels.clone()])
-            .map(|(key, range_end)| txn::delete_range(key, range_end));
-        let start = |compare| TxnRequest {
-            compare: vec![compare],
-            success: clear.clone().chain([mark(&running)]).collect(),
-            failure: Vec::new(),
+        let set_state = |state: &Bytes| txn::put(layout.import.clone(), state.clone());
+
+        // The keys of nodes, users and roles begin with the digits of their depth, and `:` follows `9`.
+        let all_levels = (layout.named("/0"), layout.named("/:"));
+        let data_ranges = [
+            layout.all_of("/created"),
+            layout.all_of("/ttl"),
+            layout.all_of("-passwords"),
+            all_levels.clone(),
+        ];
+        let start_if = |condition| {
+            let mut success = Vec::new();
+            for (key, range_end) in &data_ranges {
+                success.push(txn::delete_range(key.clone(), range_end.clone()));
+            }
+            success.push(set_state(&running));
+            TxnRequest {
+                compare: vec![condition],
+                success,
+                failure: Vec::new(),
+            }
         };
-        let step = |mut success: Vec<RequestOp>, value: &Bytes| {
-            success.push(mark(value));
+        // The state of a finished import is a number, and digits come before letters.
+        let is_any_running = txn::compare(
+            layout.import.clone(),
+            Bytes::new(),
+            CompareResult::Greater,
+            TargetUnion::Value(IMPORT_RUNNING.into()),
+        );
+
+        // Each step runs only while this import is the running one.
+        let step = |mut success: Vec<RequestOp>, new_state: &Bytes| {
+            success.push(set_state(new_state));
             TxnRequest {
                 compare: vec![txn::has_value(layout.import.clone(), running.clone())],
                 success,
@@ -60,18 +79,12 @@ impl Import {
             .into_iter()
             .map(|ops| step(ops, &running))
             .collect();
-        steps.push(step(Vec::new(), &dump.index.to_string().into()));
-        // The value of a finished import is a number, and digits come before letters.
-        let any_running = TargetUnion::Value(IMPORT_RUNNING.into());
+        let finished = Bytes::from(dump.index.to_string());
+        steps.push(step(Vec::new(), &finished));
 
         Ok(Self {
-            begin: start(txn::empty(levels)),
-            restart: start(txn::compare(
-                layout.import.clone(),
-                Bytes::new(),
-                CompareResult::Greater,
-                any_running,
-            )),
+            begin: start_if(txn::empty(all_levels)),
+            restart: start_if(is_any_running),
             steps,
         })
     }
@@ -83,12 +96,12 @@ fn batches(layout: &Layout, dump: &Dump) -> Vec<Vec<RequestOp>> {
     let nodes = dump.nodes.values().map(|node| put_node(layout, node));
     let users = dump.users.iter().map(|user| put_user(layout, user));
     let roles = dump.roles.iter().map(|role| vec![put_role(layout, role)]);
-    let switch = dump
+    let enable_auth = dump
         .is_auth_enabled
         .then(|| vec![txn::put(layout.auth_enabled.clone(), "true")]);
     let mut batches: Vec<Vec<RequestOp>> = Vec::new();
     let mut batch_bytes = 0;
-    for ops in nodes.chain(users).chain(roles).chain(switch) {
+    for ops in nodes.chain(users).chain(roles).chain(enable_auth) {
         let bytes: usize = ops.iter().map(put_bytes).sum();
         match batches.last_mut() {
             Some(batch)

@@ -99,6 +99,16 @@ impl Layout {
         self.named(&format!("/003/k//2/roles/{name}"))
     }
 
+    /// Returns start and end of the range of all users' records.
+    pub(crate) fn all_users(&self) -> (Bytes, Bytes) {
+        self.all_of("/003/k//2/users")
+    }
+
+    /// Returns start and end of the range of all roles' records.
+    pub(crate) fn all_roles(&self) -> (Bytes, Bytes) {
+        self.all_of("/003/k//2/roles")
+    }
+
     /// Returns the key of a user's password hash.
     pub(crate) fn password(&self, name: &str) -> Bytes {
         self.named(&format!("-passwords/{name}"))
@@ -134,7 +144,8 @@ impl Layout {
     /// Builds a key from the prefix, the texts of `part`, `depth + 1` in three digits, the path and the suffix `end`.
     pub(crate) fn key(&self, part: Part, depth: usize, path: &KeyPath, end: &[u8]) -> Bytes {
         let (before, after) = part.texts();
-        let digits = [100, 10, 1].map(|unit| b"0123456789"[(depth + 1) / unit % 10]);
+        let level = depth + 1;
+        let digits = [level / 100, level / 10, level].map(|number| b"0123456789"[number % 10]);
         [&self.prefix, before, &digits, after, path.as_bytes(), end]
             .concat()
             .into()
@@ -144,12 +155,19 @@ impl Layout {
     /// other keys.
     pub(crate) fn parse(&self, part: Part, key: &Bytes) -> Option<(KeyPath, bool)> {
         let (before, after) = part.texts();
-        let rest = key.strip_prefix(&self.prefix[..])?.strip_prefix(before)?;
-        let (digits, rest) = rest.split_at_checked(3)?;
-        let rest = rest.strip_prefix(after)?;
-        let dir = rest.strip_suffix(b"/").filter(|_| part == Part::Node);
-        let path = KeyPath::from_clean(key.slice_ref(dir.unwrap_or(rest)))?;
-        (decimal(digits)? == path.depth() as u64 + 1).then_some((path, dir.is_some()))
+        let after_prefix = key.strip_prefix(&self.prefix[..])?.strip_prefix(before)?;
+        let (digits, after_digits) = after_prefix.split_at_checked(3)?;
+        let mut path_bytes = after_digits.strip_prefix(after)?;
+        let is_dir = part == Part::Node && path_bytes.ends_with(b"/");
+        if is_dir {
+            path_bytes = path_bytes.strip_suffix(b"/")?;
+        }
+        let path = KeyPath::from_clean(key.slice_ref(path_bytes))?;
+        let expected_level = path.depth() as u64 + 1;
+        if decimal(digits)? != expected_level {
+            return None;
+        }
+        Some((path, is_dir))
     }
 }
 
@@ -216,20 +234,27 @@ impl Indexes {
         ttl: Option<&KeyValue>,
     ) -> Node {
         let created = created.filter(|created| created.mod_revision >= node.create_revision);
-        let imported = created.and_then(|created| parse_pair(&created.value));
         let created_revision = created.map_or(node.create_revision, |created| created.mod_revision);
-        let created_index = imported.map_or(self.index(created_revision), |(created, _)| created);
+        // Only the `created` key of an imported node has a value: the node's original indexes.
+        let imported = created.and_then(|created| parse_pair(&created.value));
+        let created_index = match imported {
+            Some((created_index, _)) => created_index,
+            None => self.index(created_revision),
+        };
+        // An update does not change the index of a directory.
+        let is_as_created = is_dir || node.mod_revision == created_revision;
         let modified_index = match imported {
-            Some((_, modified)) if is_dir || node.mod_revision == created_revision => modified,
-            _ if is_dir => created_index,
+            Some((_, modified_index)) if is_as_created => modified_index,
+            None if is_dir => created_index,
             _ => self.index(node.mod_revision),
         };
         let ttl = ttl.filter(|ttl| ttl.mod_revision >= node.mod_revision);
+        let expiration = ttl.and_then(|ttl| parse_ttl(&ttl.value));
         Node {
             path,
             value: (!is_dir).then(|| node.value.clone()),
             is_dir,
-            expiration_ns: ttl.and_then(|ttl| parse_ttl(&ttl.value)).map(|ttl| ttl.0),
+            expiration_ns: expiration.map(|(expiration_ns, _ttl_s)| expiration_ns),
             children: Vec::new(),
             modified_index,
             created_index,

@@ -25,8 +25,10 @@ impl MemoryTree {
     /// Adds or replaces a node without children, and checks nothing.
     pub fn insert(&mut self, node: Node) {
         self.take(&node.path);
-        self.by_expiration
-            .extend(node.expiration_ns.map(|at| (at, node.path.clone())));
+        if let Some(expiration_ns) = node.expiration_ns {
+            self.by_expiration
+                .insert((expiration_ns, node.path.clone()));
+        }
         self.nodes.insert(node.path.clone(), node);
     }
 
@@ -52,6 +54,7 @@ impl MemoryTree {
                 let path = path.numbered_child(self.index.saturating_add(1))?;
                 return self.create(now_ns, path, write);
             }
+            // As in etcd, this operation is not rejected for the root here. It fails below, as the root is not a file.
             Operation::CompareAndDelete(condition) => Some(condition),
             _ if path.is_root() => return Err(self.error(ErrorCode::RootReadOnly, "/")),
             Operation::Set | Operation::Create => return self.create(now_ns, path.clone(), write),
@@ -67,9 +70,9 @@ impl MemoryTree {
         if prev.is_dir && needs_file {
             return Err(self.error(ErrorCode::NotFile, path));
         }
-        let value = prev.value.clone().unwrap_or_default();
-        if let Some(cause) =
-            condition.and_then(|condition| condition.mismatch(&value, prev.modified_index))
+        let prev_value = prev.value.clone().unwrap_or_default();
+        if let Some(condition) = condition
+            && let Some(cause) = condition.mismatch(&prev_value, prev.modified_index)
         {
             return Err(self.error(ErrorCode::CompareFailed, cause));
         }
@@ -85,12 +88,13 @@ impl MemoryTree {
         if !node.is_dir {
             node.modified_index = self.index;
             node.value = Some(if write.is_refresh {
-                value
+                prev_value
             } else {
                 write.value.clone()
             });
         }
         self.insert(node.clone());
+        // A directory keeps its index when it is updated, but the event has the new one.
         node.modified_index = self.index;
         Ok(self.event(now_ns, action, node, Some(prev)))
     }
@@ -134,13 +138,16 @@ impl MemoryTree {
                 ..directory.clone()
             });
         }
-        let kept = prev
-            .as_ref()
-            .filter(|_| is_refresh)
-            .and_then(|prev| prev.value.clone());
+        let value = match &prev {
+            Some(Node {
+                value: Some(prev_value),
+                ..
+            }) if is_refresh => prev_value,
+            _ => &write.value,
+        };
         let node = Node {
             path,
-            value: (!write.is_dir).then(|| kept.unwrap_or_else(|| write.value.clone())),
+            value: (!write.is_dir).then(|| value.clone()),
             is_dir: write.is_dir,
             expiration_ns: write.expiration_ns(now_ns),
             ..directory
@@ -173,11 +180,11 @@ impl MemoryTree {
             is_dir: true,
             ..Node::default()
         };
+        if path.is_root() {
+            return Ok(root);
+        }
         let mut node = &root;
-        for next in path
-            .ancestors()
-            .chain((!path.is_root()).then(|| path.clone()))
-        {
+        for next in path.ancestors().chain([path.clone()]) {
             if !node.is_dir {
                 return Err(self.error(ErrorCode::NotDirectory, &node.path));
             }
@@ -190,7 +197,7 @@ impl MemoryTree {
     }
 
     fn descendants(&self, dir: &KeyPath) -> impl Iterator<Item = &Node> {
-        let [first, end] = [b"/", b"0"].map(|end| [dir.as_bytes(), end].concat());
+        let (first, end) = dir.descendant_range();
         let below = (Bound::Included(&first[..]), Bound::Excluded(&end[..]));
         self.nodes.range::<[u8], _>(below).map(|(_, node)| node)
     }
@@ -199,8 +206,10 @@ impl MemoryTree {
     fn children(&self, dir: &KeyPath, is_recursive: bool) -> Vec<Node> {
         let is_listed = |node: &&Node| node.path.parent() == *dir && !node.path.is_hidden_from(dir);
         let mut children: Vec<Node> = self.descendants(dir).filter(is_listed).cloned().collect();
-        for child in children.iter_mut().filter(|_| is_recursive) {
-            child.children = self.children(&child.path, true);
+        if is_recursive {
+            for child in &mut children {
+                child.children = self.children(&child.path, true);
+            }
         }
         children
     }

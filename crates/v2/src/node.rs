@@ -116,9 +116,11 @@ impl Node {
     ///
     /// Source: etcd v3.4.16 etcdserver/api/v2store/node_extern.go `NodeExtern`.
     pub(crate) fn push_json(&self, now_ns: i64, out: &mut Vec<u8>) {
+        // The first field opens the object.
         let mut separator = b'{';
         let mut field = |out: &mut Vec<u8>, name: &str| {
-            out.extend_from_slice(&[std::mem::replace(&mut separator, b','), b'"']);
+            out.extend_from_slice(&[separator, b'"']);
+            separator = b',';
             out.extend_from_slice(name.as_bytes());
             out.extend_from_slice(b"\":");
         };
@@ -197,12 +199,14 @@ impl Event {
     }
 }
 
-/// Appends a string. Most need no escapes, and are copied at once.
+/// Appends a JSON string. Most need no escapes, and are copied at once.
 fn push_text(out: &mut Vec<u8>, text: &[u8]) {
     let is_plain = |byte: &u8| {
         (b' '..=b'~').contains(byte) && !matches!(byte, b'"' | b'\\' | b'<' | b'>' | b'&')
     };
-    if text.iter().fold(true, |all, byte| all & is_plain(byte)) {
+    // Unlike `all`, this has no early exit, so the compiler can vectorize it.
+    let is_all_plain = text.iter().fold(true, |all, byte| all & is_plain(byte));
+    if is_all_plain {
         out.push(b'"');
         out.extend_from_slice(text);
         out.push(b'"');

@@ -38,9 +38,13 @@ impl KeyPath {
         let is_clean = names
             .split(|byte| *byte == b'/')
             .all(|name| !matches!(name, b"" | b"." | b".."));
-        is_clean.then(|| Self(bytes).within_limits().ok())?
+        if !is_clean {
+            return None;
+        }
+        Self(bytes).within_limits().ok()
     }
 
+    /// Returns the path, or an error if it exceeds [`PATH_BYTES_MAX`] or [`DEPTH_MAX`].
     fn within_limits(self) -> Result<Self, Error> {
         let cause = if self.0.len() > PATH_BYTES_MAX {
             format!("the key is longer than {PATH_BYTES_MAX} bytes")
@@ -93,6 +97,15 @@ impl KeyPath {
     pub fn ancestors(&self) -> impl Iterator<Item = Self> {
         let ends = (1..self.0.len()).filter(|at| self.0[*at] == b'/');
         ends.map(|end| Self(self.0.slice(..end)))
+    }
+
+    /// Returns start and end of the byte range with the paths of all descendants.
+    pub(crate) fn descendant_range(&self) -> (Vec<u8>, Vec<u8>) {
+        // `0` is the byte after `/`.
+        (
+            [self.as_bytes(), b"/"].concat(),
+            [self.as_bytes(), b"0"].concat(),
+        )
     }
 
     /// Returns the rest of the path after an ancestor, or `None` if `ancestor` is not one.
@@ -149,7 +162,10 @@ fn join_names(text: &[u8]) -> Vec<u8> {
     for name in text.split(|byte| *byte == b'/') {
         match name {
             b"" | b"." => {}
-            b".." => path.truncate(path.iter().rposition(|byte| *byte == b'/').unwrap_or(0)),
+            b".." => {
+                let last_slash = path.iter().rposition(|byte| *byte == b'/');
+                path.truncate(last_slash.unwrap_or(0));
+            }
             _ => {
                 path.push(b'/');
                 path.extend_from_slice(name);

@@ -74,7 +74,7 @@ impl<'a> Tree<'a> {
         is_recursive: bool,
         limit: ReadLimit,
     ) -> Result<Event, Error> {
-        let mut node = self.existing(path)?.0;
+        let (mut node, _mod_revision) = self.existing(path)?;
         if node.is_dir {
             let depth_max = if is_recursive {
                 DEPTH_MAX
@@ -130,7 +130,9 @@ impl<'a> Tree<'a> {
             return Ok(Some((root, 0)));
         }
         let dir_key = self.layout.node(path, true);
-        for (key, is_dir) in [(&dir_key[..], true), (&dir_key[..dir_key.len() - 1], false)] {
+        // The key of a file is that of a directory without the slash at its end.
+        let file_key = &dir_key[..dir_key.len() - 1];
+        for (key, is_dir) in [(&dir_key[..], true), (file_key, false)] {
             if let Some(record) = self.record(key)? {
                 let created = self.record(&self.layout.part(Part::Created, path))?;
                 let ttl = self.record(&self.layout.part(Part::Ttl, path))?;
@@ -214,13 +216,16 @@ impl<'a> Tree<'a> {
                 break;
             }
         }
+        // From the deepest level upwards, each node moves into its parent directory.
         let mut children = levels.pop().unwrap_or_default();
         while let Some(mut parents) = levels.pop() {
             for child in children {
-                let parent = child.path.parent();
-                let found = parents.binary_search_by(|node| node.path.cmp(&parent));
-                if let Some(at) = found.ok().filter(|at| parents[*at].is_dir) {
-                    parents[at].children.push(child);
+                let parent_path = child.path.parent();
+                let position = parents.binary_search_by(|node| node.path.cmp(&parent_path));
+                if let Ok(index) = position
+                    && parents[index].is_dir
+                {
+                    parents[index].children.push(child);
                 }
             }
             children = parents;
@@ -265,16 +270,21 @@ pub(crate) fn assemble(
         Some(indexes.node(path, is_dir, record, created, ttl))
     };
     let mut nodes: Vec<Node> = nodes.iter().filter_map(node).collect();
-    nodes.sort_by(|a, b| (&a.path, b.is_dir).cmp(&(&b.path, a.is_dir)));
+    // A directory hides a file of the same path, so it is sorted first and the file is dropped.
+    nodes.sort_by(|a, b| a.path.cmp(&b.path).then(b.is_dir.cmp(&a.is_dir)));
     nodes.dedup_by(|file, dir| file.path == dir.path);
     nodes
 }
 
+/// Indexes the records of one `part` by the paths of their nodes. Other keys are ignored.
 fn by_path<'r>(
     layout: &Layout,
     part: Part,
     records: &'r [KeyValue],
 ) -> BTreeMap<KeyPath, &'r KeyValue> {
-    let entry = |record: &'r KeyValue| Some((layout.parse(part, &record.key)?.0, record));
+    let entry = |record: &'r KeyValue| {
+        let (path, _is_dir) = layout.parse(part, &record.key)?;
+        Some((path, record))
+    };
     records.iter().filter_map(entry).collect()
 }

@@ -6,6 +6,7 @@ use quorate_proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp,
 };
 
+/// Returns a comparison of a key or a range with `value`, whose variant selects the compared field.
 pub(crate) fn compare(
     key: Bytes,
     range_end: Bytes,

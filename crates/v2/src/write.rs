@@ -77,6 +77,7 @@ impl Plan {
         match &prev_node {
             Some(prev) if self.action.is_removal() => node = prev.removed_at(index),
             Some(prev) => {
+                // A set replaces the node. Other writes keep its creation.
                 if self.action != Action::Set {
                     node.created_index = prev.created_index;
                 }
@@ -107,16 +108,19 @@ impl Plan {
             };
             record.map(decode).transpose()
         };
-        let Some(own) = record(0)?.filter(|_| self.action != Action::Create) else {
+        let node_record = record(0)?;
+        if self.action == Action::Create {
+            return Ok(None);
+        }
+        let Some(node_record) = node_record else {
             return Ok(None);
         };
-
         let created = record(1)?;
         let ttl = record(2)?;
         Ok(Some(self.indexes.node(
             self.node.path.clone(),
             self.was_dir,
-            &own,
+            &node_record,
             created.as_ref(),
             ttl.as_ref(),
         )))
@@ -271,26 +275,32 @@ impl Tree<'_> {
         let dir = draft.plan.node.path.clone();
         let key = self.layout.last_name(&dir);
         let record = self.record(&key)?;
-        let last = record
-            .as_ref()
-            .filter(|record| record.value.len() == NAME_DIGITS);
-        let last = last
-            .and_then(|record| decimal(&record.value))
-            .filter(|last| *last < u64::MAX);
-        let mut number = number_min.max(self.index().max(last.unwrap_or(0)).saturating_add(1));
+        // A v3 client may have written something other than a name into the key.
+        let last_number = match &record {
+            Some(record) if record.value.len() == NAME_DIGITS => {
+                decimal(&record.value).filter(|number| *number < u64::MAX)
+            }
+            _ => None,
+        };
+        let highest_used = self.index().max(last_number.unwrap_or(0));
+        let mut number = number_min.max(highest_used.saturating_add(1));
         for _ in 0..NAMES_SKIPPED_MAX {
-            if self.find(&dir.numbered_child(number)?)?.is_none() {
+            let is_free = self.find(&dir.numbered_child(number)?)?.is_none();
+            if is_free {
                 break;
             }
             number = number.saturating_add(1);
         }
         let name = Bytes::from(format!("{number:0NAME_DIGITS$}"));
-        draft.compares.push(if last.is_some() {
+        // Concurrent writes succeed as long as their names grow. Without a valid last name, the key must be unchanged.
+        let condition = if last_number.is_some() {
             let name = TargetUnion::Value(name.clone());
             txn::compare(key.clone(), Bytes::new(), CompareResult::Less, name)
         } else {
-            txn::modified_at(key.clone(), record.map_or(0, |record| record.mod_revision))
-        });
+            let mod_revision = record.map_or(0, |record| record.mod_revision);
+            txn::modified_at(key.clone(), mod_revision)
+        };
+        draft.compares.push(condition);
         draft.ops.push(txn::put(key, name));
         draft.plan.node.path = dir.numbered_child(number)?;
         draft.plan.number = number;
@@ -316,28 +326,36 @@ impl Tree<'_> {
             Some((prev, _)) => draft.has_ttl = prev.expiration_ns.is_some(),
             None => path.check_removable()?,
         }
-        let file = layout.node(&path, false);
-        let dir = layout.node(&path, true);
-        let created = layout.part(Part::Created, &path);
-        draft.compares.push(txn::absent(dir.clone()));
+        let file_key = layout.node(&path, false);
+        let dir_key = layout.node(&path, true);
+        let created_key = layout.part(Part::Created, &path);
+        draft.compares.push(txn::absent(dir_key.clone()));
         if !is_set {
-            draft.compares.push(txn::absent(file.clone()));
+            draft.compares.push(txn::absent(file_key.clone()));
         } else if draft.plan.is_refresh {
-            draft.compares.push(txn::present(file.clone()));
+            draft.compares.push(txn::present(file_key.clone()));
         }
         if write.is_dir {
-            draft.ops.extend([txn::take(file), txn::take(created)]);
-        } else {
-            let value = (!draft.plan.is_refresh).then(|| write.value.clone());
-            draft.ops.push(txn::replace(file, value));
-            // A put keeps the create revision of an existing key, but a set renews the created index.
+            // The directory replaces a file of the same path.
             draft
                 .ops
-                .extend(is_set.then(|| txn::replace(created, Some(Bytes::new()))));
+                .extend([txn::take(file_key), txn::take(created_key)]);
+        } else {
+            // A refresh keeps the value.
+            let value = (!draft.plan.is_refresh).then(|| write.value.clone());
+            draft.ops.push(txn::replace(file_key, value));
+            if is_set {
+                // A put keeps the create revision of an existing key, but a set renews the created index.
+                draft
+                    .ops
+                    .push(txn::replace(created_key, Some(Bytes::new())));
+            }
         }
         self.set_content(draft, write, write.is_dir);
         draft.ops.extend(new_ancestors);
-        draft.ops.extend(write.is_dir.then(|| txn::put(dir, "")));
+        if write.is_dir {
+            draft.ops.push(txn::put(dir_key, ""));
+        }
         Ok(())
     }
 
@@ -371,13 +389,14 @@ impl Tree<'_> {
         node.value = (!is_dir).then(|| write.value.clone());
         node.expiration_ns = write.expiration_ns(draft.plan.time_ns);
         draft.has_ttl |= write.ttl_s.is_some();
-        let key = self.layout.part(Part::Ttl, &node.path);
-        draft.ops.push(match node.expiration_ns.zip(write.ttl_s) {
-            Some((expiration_ns, ttl_s)) => {
-                txn::replace(key, Some(format_ttl(expiration_ns, ttl_s)))
+        let ttl_key = self.layout.part(Part::Ttl, &node.path);
+        let ttl_op = match (node.expiration_ns, write.ttl_s) {
+            (Some(expiration_ns), Some(ttl_s)) => {
+                txn::replace(ttl_key, Some(format_ttl(expiration_ns, ttl_s)))
             }
-            None => txn::take(key),
-        });
+            _ => txn::take(ttl_key),
+        };
+        draft.ops.push(ttl_op);
     }
 
     /// Returns the existing node at the draft's path, which must be a file that meets `condition` if there is one. Adds
@@ -400,10 +419,13 @@ impl Tree<'_> {
         if let Some(cause) = condition.mismatch(value, node.modified_index) {
             return Err(self.error(ErrorCode::CompareFailed, cause));
         }
-        draft.compares.push(match condition.index {
-            0 => txn::has_value(key, value.clone()),
-            _ => txn::modified_at(key, revision),
-        });
+        // A condition without an index still holds after a concurrent write of the same value.
+        let still_holds = if condition.index == 0 {
+            txn::has_value(key, value.clone())
+        } else {
+            txn::modified_at(key, revision)
+        };
+        draft.compares.push(still_holds);
         Ok(node)
     }
 
@@ -453,20 +475,22 @@ impl Tree<'_> {
         if has_nodes && !is_recursive {
             return Err(self.error(ErrorCode::DirectoryNotEmpty, path));
         }
-        // The first empty level is deleted too, so that new files at that level cause no conflict.
-        while is_recursive && depth <= DEPTH_MAX {
-            let parts = [Part::Node, Part::Created, Part::Ttl];
-            for part in parts {
-                let (key, range_end) = layout.level(part, depth, path);
-                draft.ops.push(txn::delete_range(key, range_end));
+        if is_recursive {
+            // Each level of descendants is a key range. The first empty level is deleted too, so that new files at that
+            // level cause no conflict.
+            while depth <= DEPTH_MAX {
+                for part in [Part::Node, Part::Created, Part::Ttl] {
+                    let (key, range_end) = layout.level(part, depth, path);
+                    draft.ops.push(txn::delete_range(key, range_end));
+                }
+                depth += 1;
+                if !has_nodes {
+                    break;
+                }
+                has_nodes = self.has_level(path, depth)?;
             }
-            depth += 1;
-            if !has_nodes {
-                break;
-            }
-            has_nodes = self.has_level(path, depth)?;
         }
-        // Each node has its ancestors, so nothing is below an empty level.
+        // The first level that is not deleted must stay empty. Each node has its ancestors, so nothing is below it then.
         if depth <= DEPTH_MAX && !self.has_level(path, depth)? {
             draft
                 .compares

@@ -14,14 +14,18 @@ use crate::{Dump, KeyPath, Node, Role, User};
 
 type Nodes = BTreeMap<KeyPath, Node>;
 
+/// Decodes a whole dump.
 pub(super) fn decode_dump(json: &[u8]) -> serde_json::Result<Dump> {
     let json: DumpJson = serde_json::from_slice(json)?;
+    let List(nodes) = json.nodes;
+    let List((_user_names, users)) = json.users;
+    let List((_role_names, roles)) = json.roles;
     Ok(Dump {
         index: json.index,
-        nodes: json.nodes.0,
+        nodes,
         is_auth_enabled: json.auth_enabled,
-        users: json.users.0.1,
-        roles: json.roles.0.1,
+        users,
+        roles,
     })
 }
 
@@ -35,15 +39,17 @@ pub(super) fn decode_response(json: &[u8]) -> serde_json::Result<Nodes> {
     Ok(nodes)
 }
 
-/// Appends a node as in a response, and the bytes that a response would replace.
+/// Appends a node as in a response. A key or value that is not UTF-8 also gets a field with its exact bytes in Base64.
 pub(super) fn push_node(node: &Node, now_ns: i64, out: &mut Vec<u8>) {
     node.push_json(now_ns, out);
     let value = node.value.as_deref().unwrap_or_default();
     for (name, bytes) in [("key", node.path.as_bytes()), ("value", value)] {
         if str::from_utf8(bytes).is_err() {
-            // The field takes the place of the closing brace.
+            // The field goes before the closing brace.
             out.pop();
-            out.extend(format!(r#","{name}Base64":"{}"}}"#, STANDARD.encode(bytes)).bytes());
+            let field = format!(r#","{name}Base64":"{}""#, STANDARD.encode(bytes));
+            out.extend_from_slice(field.as_bytes());
+            out.push(b'}');
         }
     }
 }
@@ -110,8 +116,9 @@ impl Item for NodeJson {
             modified_index: self.modified_index,
             created_index: self.created_index,
         };
-        let own = (!path.is_root()).then_some((path, node));
-        for (path, node) in own.into_iter().chain(self.nodes.0) {
+        let this_node = (!path.is_root()).then_some((path, node));
+        let List(descendants) = self.nodes;
+        for (path, node) in this_node.into_iter().chain(descendants) {
             if let Some(earlier) = all.insert(path, node) {
                 return Err(format!("duplicate key {:?}", earlier.path));
             }
@@ -120,7 +127,8 @@ impl Item for NodeJson {
     }
 }
 
-/// Returns the bytes of the field `name`, which has `text`, and in another field perhaps `base64`.
+/// Returns the bytes of the field `name`: the decoded `base64` if there is one, and otherwise `text`. Fails if the two differ in
+/// more than the invalid UTF-8, for example because only `text` was edited.
 fn exact_bytes(name: &str, text: String, base64: Option<String>) -> Result<Vec<u8>, String> {
     let Some(base64) = base64 else {
         return Ok(text.into_bytes());
@@ -128,8 +136,8 @@ fn exact_bytes(name: &str, text: String, base64: Option<String>) -> Result<Vec<u
     let bytes = STANDARD
         .decode(base64)
         .map_err(|error| format!("invalid `{name}Base64`: {error}"))?;
-    let kept = |text: &str| text.replace(char::REPLACEMENT_CHARACTER, "");
-    if kept(&text) != kept(&String::from_utf8_lossy(&bytes)) {
+    let valid_part = |text: &str| text.replace(char::REPLACEMENT_CHARACTER, "");
+    if valid_part(&text) != valid_part(&String::from_utf8_lossy(&bytes)) {
         return Err(format!("`{name}` and `{name}Base64` differ"));
     }
     Ok(bytes)

@@ -81,10 +81,11 @@ impl Identity {
     ///
     /// [`Error::IncompatibleVersion`], also for an invalid version; [`Error::ClusterMismatch`].
     pub(crate) fn check(&self, headers: &HeaderMap) -> Result<(), Error> {
-        let read = |name| version_in(headers, name).ok_or(Error::IncompatibleVersion);
-        let server = read(SERVER_VERSION)?;
-        let min_cluster = read(MIN_CLUSTER_VERSION)?;
-        if server < self.min_version || min_cluster > self.version {
+        let sender_version =
+            version_in(headers, SERVER_VERSION).ok_or(Error::IncompatibleVersion)?;
+        let sender_min_version =
+            version_in(headers, MIN_CLUSTER_VERSION).ok_or(Error::IncompatibleVersion)?;
+        if sender_version < self.min_version || sender_min_version > self.version {
             return Err(Error::IncompatibleVersion);
         }
         if headers.get(CLUSTER_ID) != Some(&self.cluster) {
@@ -164,8 +165,11 @@ pub(crate) fn truncate_for_log(text: &str) -> &str {
 
 /// Parses a hexadecimal member id.
 pub(crate) fn parse_id(text: &str) -> Option<MemberId> {
-    let is_plain = !text.starts_with('+');
-    is_plain.then(|| u64::from_str_radix(text, 16).ok().map(MemberId))?
+    // `from_str_radix` would accept a sign.
+    if text.starts_with('+') {
+        return None;
+    }
+    u64::from_str_radix(text, 16).ok().map(MemberId)
 }
 
 #[cfg(test)]

@@ -91,18 +91,18 @@ impl TemporaryImage {
         sync: impl FnOnce(&Path) -> io::Result<()>,
     ) -> io::Result<PathBuf> {
         self.file.sync_all()?;
-        let kept = self.directory.join(format!("{index:016x}.snap.db"));
-        let is_new = !kept.try_exists()?;
+        let final_path = self.directory.join(format!("{index:016x}.snap.db"));
+        let is_new = !final_path.try_exists()?;
         if is_new {
-            fs::rename(&self.path, &kept)?;
+            fs::rename(&self.path, &final_path)?;
         }
         // An existing image needs this too: its creator may not have synced the directory yet.
         let synced = sync(&self.directory);
         if synced.is_err() && is_new {
             // Without this, the image would stay until the next start, because the leader then sends a newer snapshot.
-            let _ = fs::remove_file(&kept);
+            let _ = fs::remove_file(&final_path);
         }
-        synced.map(|()| kept)
+        synced.map(|()| final_path)
     }
 }
 

@@ -183,7 +183,10 @@ pub(crate) fn parse_probe(body: &[u8]) -> Option<i64> {
         now: String,
     }
     let json: ProbeJson = parse_object(body)?;
-    json.is_ok.then(|| parse_rfc3339(&json.now))?
+    if !json.is_ok {
+        return None;
+    }
+    parse_rfc3339(&json.now)
 }
 
 /// Writes an error like etcd's handlers.

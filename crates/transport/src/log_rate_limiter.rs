@@ -22,8 +22,8 @@ impl LogRateLimiter {
 
     fn allow_at(&self, line: &'static str, id: u64, now: Instant) -> bool {
         let mut logged = self.0.lock();
-        let before = logged.get(&(line, id));
-        if before.is_some_and(|before| now < *before + REPEAT_INTERVAL) {
+        let last_logged = logged.get(&(line, id));
+        if last_logged.is_some_and(|last| now < *last + REPEAT_INTERVAL) {
             return false;
         }
         if logged.len() >= ENTRIES_MAX {

@@ -217,9 +217,11 @@ impl Counters {
             return;
         };
         times.round_trip.observe(round_trip.as_secs_f64());
-        let smoothed = times.smoothed_round_trip;
-        times.smoothed_round_trip =
-            Some(smoothed.map_or(round_trip, |old| (old * 7 + round_trip) / 8));
+        let smoothed = match times.smoothed_round_trip {
+            Some(previous) => (previous * 7 + round_trip) / 8,
+            None => round_trip,
+        };
+        times.smoothed_round_trip = Some(smoothed);
         if round_trip <= CLOCK_ROUND_TRIP_MAX {
             times.clock_difference_ns = Some(clock_difference_ns);
         }
@@ -276,12 +278,14 @@ impl Registry {
     pub(crate) fn of_peer(&self, id: MemberId) -> Arc<Counters> {
         let mut by_id = self.by_id.write();
         if by_id.len() >= TRACKED_PEERS_MAX && !by_id.contains_key(&id) {
-            let mut all = by_id.iter();
-            let gone = all.find_map(|(id, of)| (Arc::strong_count(of) == 1).then_some(*id));
-            let Some(gone) = gone else {
+            // The counters of a former peer have no other owner than this map.
+            let unused = by_id
+                .iter()
+                .find(|(_, counters)| Arc::strong_count(counters) == 1);
+            let Some((&former_id, _)) = unused else {
                 return Arc::clone(&self.unknown);
             };
-            by_id.remove(&gone);
+            by_id.remove(&former_id);
         }
         Arc::clone(by_id.entry(id).or_insert_with(|| Arc::new(Counters::new())))
     }

@@ -127,7 +127,7 @@ impl Peer {
         let mut dropped = 0;
         if !appends.is_empty() {
             match self.msg_app_writer.push(appends) {
-                PushResult::Queued { dropped: full } => dropped += full,
+                PushResult::Queued { dropped: count } => dropped += count,
                 // These appends follow the messages in `others`. Raft accepts any order, and heartbeats should go first.
                 PushResult::Detached(appends) => others.extend(appends),
             }
@@ -190,6 +190,7 @@ pub(crate) struct Remote {
 }
 
 impl Remote {
+    /// Starts the tasks that post messages to the member.
     pub(crate) fn start(shared: &Arc<Shared>, id: MemberId, urls: Vec<PeerUrl>) -> Arc<Self> {
         let peer = PeerState::new(
             id,

@@ -89,10 +89,11 @@ impl PeerState {
     ///
     /// A Quorate peer does so only after several such streams in a row: an operator may have restarted it as etcd.
     pub(crate) fn record_plain_stream(&self) -> bool {
-        if self.is_quorate()
-            && self.plain_streams.fetch_add(1, Ordering::Relaxed) + 1 < PLAIN_STREAMS_MIN
-        {
-            return false;
+        if self.is_quorate() {
+            let streams_in_a_row = self.plain_streams.fetch_add(1, Ordering::Relaxed) + 1;
+            if streams_in_a_row < PLAIN_STREAMS_MIN {
+                return false;
+            }
         }
         self.quorate.store(false, Ordering::Relaxed);
         self.takes_checksums.store(false, Ordering::Relaxed);

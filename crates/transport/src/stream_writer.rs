@@ -100,37 +100,40 @@ impl StreamWriter {
     /// Sends messages if a stream is attached. A few small messages are written immediately if nothing is queued and the socket
     /// accepts them. Otherwise they are queued for the stream's task, or dropped if the queue is full. Never blocks.
     pub(crate) fn push(&self, messages: Vec<Message>) -> PushResult {
+        let mut state = self.state.lock();
+        if !state.attached || state.closing {
+            return PushResult::Detached(messages);
+        }
         let mut dropped = 0;
-        let waker = {
-            let mut state = self.state.lock();
-            if !state.attached || state.closing {
-                return PushResult::Detached(messages);
+        let waker = match self.try_write_direct(&mut state, messages) {
+            Ok(waker) => waker,
+            Err(messages) => {
+                dropped = self.enqueue(&mut state, messages);
+                state.waker.take()
             }
-            let messages = match self.try_write_direct(&mut state, messages) {
-                Ok(waker) => {
-                    drop(state);
-                    waker.into_iter().for_each(Waker::wake);
-                    return PushResult::Queued { dropped };
-                }
-                Err(messages) => messages,
-            };
-            for message in messages {
-                let weight = approximate_size(&message);
-                let is_full = state.queue.len() >= QUEUED_MESSAGES_MAX
-                    || state.queued_bytes + weight > self.queued_bytes_max.load(Ordering::Relaxed);
-                if is_full && !state.queue.is_empty() {
-                    dropped += 1;
-                    continue;
-                }
-                state.queued_bytes += weight;
-                state.queue.push_back(message);
-            }
-            state.waker.take()
         };
+        drop(state);
         if let Some(waker) = waker {
             waker.wake();
         }
         PushResult::Queued { dropped }
+    }
+
+    /// Queues the messages that fit, and returns the number of dropped ones. An empty queue accepts a message of any size.
+    fn enqueue(&self, state: &mut State, messages: Vec<Message>) -> usize {
+        let mut dropped = 0;
+        for message in messages {
+            let bytes = approximate_size(&message);
+            let is_full = state.queue.len() >= QUEUED_MESSAGES_MAX
+                || state.queued_bytes + bytes > self.queued_bytes_max.load(Ordering::Relaxed);
+            if is_full && !state.queue.is_empty() {
+                dropped += 1;
+                continue;
+            }
+            state.queued_bytes += bytes;
+            state.queue.push_back(message);
+        }
+        dropped
     }
 
     /// Writes messages directly to the connection, or returns them if this is not possible now. If only a part was written,
@@ -138,37 +141,39 @@ impl StreamWriter {
     fn try_write_direct(
         &self,
         state: &mut State,
-        messages: Vec<Message>,
+        mut messages: Vec<Message>,
     ) -> Result<Option<Waker>, Vec<Message>> {
-        let Some(writer) = state
-            .direct_writer
-            .as_mut()
-            .filter(|_| state.queue.is_empty())
-        else {
+        let Some(writer) = &mut state.direct_writer else {
             return Err(messages);
         };
-        if messages.iter().map(approximate_size).sum::<usize>() > DIRECT_WRITE_BYTES_MAX {
+        // These messages must not overtake queued ones.
+        if !state.queue.is_empty() {
             return Err(messages);
         }
-        let mut messages = Some(messages);
-        let kind = self.kind;
+        let total_bytes: usize = messages.iter().map(approximate_size).sum();
+        if total_bytes > DIRECT_WRITE_BYTES_MAX {
+            return Err(messages);
+        }
         let checksummed = writer.checksummed;
+        // The closure runs, and takes the messages, only if the connection is free.
         let written = writer.shared_writer.try_write_chunk(|| {
-            let batch = encode_batch(kind, messages.take().unwrap_or_default());
+            let batch = encode_batch(self.kind, std::mem::take(&mut messages));
             if checksummed {
                 add_checksum(batch)
             } else {
                 batch
             }
         });
-        match (written, messages) {
-            (None, messages) => Err(messages.unwrap_or_default()),
-            (Some((bytes, is_done)), _) => {
-                writer.was_used = true;
-                self.peer.counters.sent_bytes.add(bytes as u64);
-                Ok(if is_done { None } else { state.waker.take() })
-            }
-        }
+        let Some((bytes, is_complete)) = written else {
+            return Err(messages);
+        };
+        writer.was_used = true;
+        self.peer.counters.sent_bytes.add(bytes as u64);
+        Ok(if is_complete {
+            None
+        } else {
+            state.waker.take()
+        })
     }
 
     pub(crate) fn is_attached(&self) -> bool {
@@ -185,15 +190,16 @@ impl StreamWriter {
         checksummed: bool,
         shared_writer: Option<Arc<SharedWriter>>,
     ) -> StreamBody {
-        let (generation, waker, lost) = {
-            let mut state = self.state.lock();
-            state.generation += 1;
-            state.attached = true;
-            state.direct_writer = None;
-            let lost = state.clear();
-            (state.generation, state.waker.take(), lost)
-        };
-        if let Some(waker) = waker {
+        let mut state = self.state.lock();
+        state.generation += 1;
+        state.attached = true;
+        state.direct_writer = None;
+        let generation = state.generation;
+        let lost = state.clear();
+        let previous_task = state.waker.take();
+        drop(state);
+        if let Some(waker) = previous_task {
+            // The task of the previous stream sees the new generation, and ends.
             waker.wake();
             tracing::warn!(
                 "stream-writer-type" = self.kind.name(),
@@ -244,8 +250,9 @@ impl StreamWriter {
         cx: &Context<'_>,
     ) -> NextWrite {
         let mut state = self.state.lock();
-        let is_old = state.generation != generation;
-        if !is_old && state.queue.is_empty() && !state.closing {
+        let is_replaced = state.generation != generation;
+        let is_idle = !is_replaced && state.queue.is_empty() && !state.closing;
+        if is_idle {
             state.waker = Some(cx.waker().clone());
             if state.direct_writer.is_none()
                 && let Some(direct_writer) = direct_writer
@@ -265,10 +272,14 @@ impl StreamWriter {
             }
             return NextWrite::Empty;
         }
-        if !direct_writer.is_none_or(|direct_writer| direct_writer.begin_http_write()) {
-            return NextWrite::Unwritten;
+        // From here on the stream's task writes, so direct writes must stop, and one that has begun must end first.
+        if let Some(direct_writer) = direct_writer {
+            let has_connection = direct_writer.begin_http_write();
+            if !has_connection {
+                return NextWrite::Unwritten;
+            }
         }
-        if is_old || state.queue.is_empty() {
+        if is_replaced || state.queue.is_empty() {
             return NextWrite::End;
         }
         let mut batch = Vec::with_capacity(state.queue.len());
@@ -291,8 +302,10 @@ impl StreamWriter {
             return HeartbeatAction::Skip;
         }
         if let Some(writer) = &mut state.direct_writer
-            && std::mem::take(&mut writer.was_used)
+            && writer.was_used
         {
+            // Direct writes have kept the stream alive since the last heartbeat was due.
+            writer.was_used = false;
             return HeartbeatAction::Skip;
         }
         if state.begin_http_write() {
@@ -338,7 +351,7 @@ impl State {
     fn begin_http_write(&self) -> bool {
         self.direct_writer
             .as_ref()
-            .is_none_or(|o| o.shared_writer.begin_http_write())
+            .is_none_or(|writer| writer.shared_writer.begin_http_write())
     }
 
     /// Drops all queued messages and returns their number.
@@ -417,6 +430,7 @@ impl Body for StreamBody {
     type Data = Chunks;
     type Error = io::Error;
 
+    /// Yields the next batch of queued messages, or a link heartbeat if the stream has been idle. First finishes a direct write.
     fn poll_frame(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,

@@ -76,9 +76,9 @@ impl DeferEofGuard {
 
 impl Drop for DeferEofGuard {
     fn drop(&mut self) {
-        let mut answers = self.0.0.lock();
-        answers.is_deferred = false;
-        if let Some(reader) = answers.read_waker.take() {
+        let mut state = self.0.0.lock();
+        state.is_deferred = false;
+        if let Some(reader) = state.read_waker.take() {
             reader.wake();
         }
     }
@@ -129,13 +129,13 @@ impl AsyncRead for TimeoutStream {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let before = buf.filled().len();
+        let filled_before = buf.filled().len();
         std::task::ready!(Pin::new(&mut self.shared_writer.0.lock().stream).poll_read(cx, buf))?;
-        let is_end = buf.filled().len() == before && buf.remaining() > 0;
-        if is_end {
-            let mut answers = self.deferred_eof.0.lock();
-            if answers.is_deferred {
-                answers.read_waker = Some(cx.waker().clone());
+        let is_eof = buf.filled().len() == filled_before && buf.remaining() > 0;
+        if is_eof {
+            let mut state = self.deferred_eof.0.lock();
+            if state.is_deferred {
+                state.read_waker = Some(cx.waker().clone());
                 return Poll::Pending;
             }
         }
@@ -168,11 +168,11 @@ impl AsyncWrite for TimeoutStream {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut writing = self.shared_writer.0.lock();
-        let flushed = Pin::new(&mut writing.stream).poll_flush(cx);
+        let mut state = self.shared_writer.0.lock();
+        let flushed = Pin::new(&mut state.stream).poll_flush(cx);
         // The HTTP library flushes after it has written all its data.
-        writing.is_http_idle |= flushed.is_ready();
-        drop(writing);
+        state.is_http_idle |= flushed.is_ready();
+        drop(state);
         self.write_timeout.check_timeout(cx, flushed)
     }
 
@@ -200,34 +200,34 @@ impl SharedWriter {
     /// Stops direct writes until the HTTP library has flushed its next data. Returns false, and changes nothing, if a
     /// direct write must be finished first.
     pub(crate) fn begin_http_write(&self) -> bool {
-        let mut writing = self.0.lock();
-        let is_free = !writing.unwritten.has_remaining();
+        let mut state = self.0.lock();
+        let is_free = !state.unwritten.has_remaining();
         if is_free {
-            writing.is_http_idle = false;
+            state.is_http_idle = false;
         }
         is_free
     }
 
     /// Returns true if a direct write is not finished.
     pub(crate) fn has_unwritten(&self) -> bool {
-        let writing = self.0.lock();
-        writing.unwritten.has_remaining() || writing.stream.needs_flush()
+        let state = self.0.lock();
+        state.unwritten.has_remaining() || state.stream.needs_flush()
     }
 
     /// Writes the bytes from `make` directly, as a chunk of a chunked body. Returns `None`, without calling `make`, if the HTTP
     /// library is writing or a direct write is not finished. Otherwise returns the number of bytes, and true if all were
     /// written. If not, the caller must ensure that [`SharedWriter::poll_unwritten`] writes the rest.
     pub(crate) fn try_write_chunk(&self, make: impl FnOnce() -> Chunks) -> Option<(usize, bool)> {
-        let mut writing = self.0.lock();
-        if !writing.is_http_idle || writing.unwritten.has_remaining() {
+        let mut state = self.0.lock();
+        if !state.is_http_idle || state.unwritten.has_remaining() {
             return None;
         }
-        let piece = make();
-        let count = piece.remaining();
-        writing.unwritten = encode_chunk(piece);
+        let payload = make();
+        let payload_bytes = payload.remaining();
+        state.unwritten = encode_chunk(payload);
         // An error is ignored here. It occurs again in the task that can close the connection.
-        let is_done = writing.try_write_unwritten().unwrap_or(false);
-        Some((count, is_done))
+        let is_done = state.try_write_unwritten().unwrap_or(false);
+        Some((payload_bytes, is_done))
     }
 
     /// Writes the rest of a direct write. Ready when everything is written, or with an error when the write is blocked for too
@@ -237,10 +237,10 @@ impl SharedWriter {
         cx: &mut Context<'_>,
         write_timeout: &mut WriteTimeout,
     ) -> Poll<io::Result<()>> {
-        let mut writing = self.0.lock();
+        let mut state = self.0.lock();
         let SharedWriterState {
             stream, unwritten, ..
-        } = &mut *writing;
+        } = &mut *state;
         while unwritten.has_remaining() {
             let mut slices = [IoSlice::new(&[]); SLICES_MAX];
             let count = unwritten.chunks_vectored(&mut slices);

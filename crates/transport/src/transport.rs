@@ -148,10 +148,11 @@ impl Transport {
     pub fn send(&self, mut messages: Vec<Message>) {
         // A stable sort keeps the order of messages to the same peer.
         messages.sort_by_key(Message::to);
+        // Each round splits off the messages to the last recipient.
         while let Some(last) = messages.last() {
             let to = last.to();
-            let first = messages.partition_point(|message| message.to() < to);
-            self.send_to(MemberId(to), messages.split_off(first));
+            let group_start = messages.partition_point(|message| message.to() < to);
+            self.send_to(MemberId(to), messages.split_off(group_start));
         }
     }
 

@@ -19,34 +19,48 @@ impl PeerUrl {
     /// Parses `http://host:port`, `https://host:port`, or a socket after `unix:` or `unixs:`. Ignores a user name, a query and a
     /// fragment: members of etcd accept URLs with these parts.
     pub(crate) fn parse(text: &str) -> Result<Self, Error> {
-        let wrong = |what| Error::Url {
+        let invalid = |what| Error::Url {
             url: text.to_owned(),
             what,
         };
-        let url = Url::parse(text).map_err(|_| wrong("is invalid"))?;
+        let url = Url::parse(text).map_err(|_| invalid("is invalid"))?;
         let authority = url.host();
-        // A connection needs what the URL of a member may lack: a host, and a port that exists.
-        let is_complete = split_host_port(authority)
-            .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
-            && authority.parse::<http::uri::Authority>().is_ok();
+        let has_host_and_port = is_host_and_port(authority);
         let socket_path = match url.scheme() {
-            "http" | "https" if !matches!(url.path(), "" | "/") => {
-                return Err(wrong("must contain only a scheme, host and port"));
+            "http" | "https" => {
+                if !matches!(url.path(), "" | "/") {
+                    return Err(invalid("must contain only a scheme, host and port"));
+                }
+                if !has_host_and_port {
+                    return Err(invalid("has no host and port"));
+                }
+                None
             }
-            "http" | "https" if !is_complete => return Err(wrong("has no host and port")),
-            "http" | "https" => None,
-            "unix" | "unixs" => Some(format!("{}{authority}{}", url.opaque(), url.path())),
-            "" => return Err(wrong("has no scheme")),
-            _ => return Err(wrong("has a scheme that is not http, https, unix or unixs")),
+            "unix" | "unixs" => {
+                let path = format!("{}{authority}{}", url.opaque(), url.path());
+                if path.is_empty() {
+                    return Err(invalid("has no socket path"));
+                }
+                Some(path)
+            }
+            "" => return Err(invalid("has no scheme")),
+            _ => {
+                return Err(invalid(
+                    "has a scheme that is not http, https, unix or unixs",
+                ));
+            }
         };
-        if socket_path.as_ref().is_some_and(String::is_empty) {
-            return Err(wrong("has no socket path"));
-        }
+        // A request over a Unix socket still needs a `Host` header.
+        let authority = if has_host_and_port {
+            authority
+        } else {
+            "localhost"
+        };
         Ok(Self {
             text: text.to_owned(),
-            authority: if is_complete { authority } else { "localhost" }.to_owned(),
+            authority: authority.to_owned(),
             socket_path,
-            is_tls: url.scheme().ends_with('s'),
+            is_tls: matches!(url.scheme(), "https" | "unixs"),
         })
     }
 
@@ -79,6 +93,16 @@ impl PeerUrl {
         let host = split_host_port(&self.authority).map_or(self.authority(), |(host, _)| host);
         self.is_tls.then_some(host)
     }
+}
+
+/// Returns true if `authority` has what a connection needs and the URL of a member may lack: a host, and a valid port.
+fn is_host_and_port(authority: &str) -> bool {
+    let Some((host, port)) = split_host_port(authority) else {
+        return false;
+    };
+    !host.is_empty()
+        && port.parse::<u16>().is_ok()
+        && authority.parse::<http::uri::Authority>().is_ok()
 }
 
 impl std::fmt::Display for PeerUrl {

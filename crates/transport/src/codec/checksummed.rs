@@ -31,7 +31,8 @@ pub(crate) fn add_checksum(mut batch: Chunks) -> Chunks {
     batch.parts().for_each(|part| hasher.update(part));
     let mut header = BytesMut::with_capacity(HEADER_BYTES);
     header.put_u64(batch.remaining() as u64);
-    header.put_u32(crc32fast::hash(&header));
+    let length_checksum = crc32fast::hash(&header);
+    header.put_u32(length_checksum);
     header.put_u32(hasher.finalize());
     batch.push_front(header.freeze());
     batch
@@ -76,7 +77,8 @@ impl ChecksummedDecoder {
             None if self.buffer.len() < HEADER_BYTES => return Ok(None),
             None => self.read_header()?,
         };
-        let taken = self.buffer.len().min(batch.len - batch.received.len());
+        let missing = batch.len - batch.received.len();
+        let taken = missing.min(self.buffer.len());
         batch.received.extend_from_slice(&self.buffer[..taken]);
         self.buffer.advance(taken);
         received::release_if_empty(&mut self.buffer);
@@ -92,7 +94,7 @@ impl ChecksummedDecoder {
 
     /// Consumes a header, which must be in the buffer, and begins its batch.
     fn read_header(&mut self) -> Result<PartialBatch, Error> {
-        let length_checksum = crc32fast::hash(&self.buffer[..8]);
+        let length_checksum = crc32fast::hash(&self.buffer[..size_of::<u64>()]);
         let bytes = self.buffer.get_u64();
         if self.buffer.get_u32() != length_checksum {
             return Err(Error::Malformed("checksum of a batch's length"));

@@ -132,6 +132,7 @@ impl Decoder {
     /// Runs the state machine until a message is complete. Returns `None` if more bytes are needed.
     fn step(&mut self) -> Result<Option<Message>, Error> {
         loop {
+            // Each arm sets the next state. If it fails instead, the stream stays broken.
             match std::mem::replace(&mut self.state, State::Broken) {
                 State::Start => match self.read_start()? {
                     Some(StartResult::Continue) => {}
@@ -149,7 +150,7 @@ impl Decoder {
                     return self.read_message(bytes).map(Some);
                 }
                 State::EntryCount => match self.read_u64() {
-                    Some(left) => self.begin_entries(left)?,
+                    Some(count) => self.begin_entries(count)?,
                     None => return self.wait_in_state(State::EntryCount),
                 },
                 State::EntryLength(so_far) => match self.read_length()? {
@@ -214,7 +215,7 @@ impl Decoder {
             return Ok(None);
         };
         match usize::try_from(bytes) {
-            Ok(fits) if fits <= self.bytes_max => Ok(Some(fits)),
+            Ok(len) if len <= self.bytes_max => Ok(Some(len)),
             _ => Err(Error::TooLarge {
                 bytes,
                 limit: self.bytes_max as u64,
@@ -226,9 +227,11 @@ impl Decoder {
     /// last index, from which the next message may continue.
     fn read_message(&mut self, bytes: usize) -> Result<Message, Error> {
         let encoded = self.buffer.split_to(bytes);
-        let message = match self.is_batch {
-            true => decode_message(encoded, self.bytes_max)?,
-            false => decode_message(&encoded[..], self.bytes_max)?,
+        // Entries share the memory of a batch. Out of any other buffer they are copied, so that they do not keep it alive.
+        let message = if self.is_batch {
+            decode_message(encoded, self.bytes_max)?
+        } else {
+            decode_message(&encoded[..], self.bytes_max)?
         };
         self.state = State::Start;
         if self.kind == StreamKind::MsgApp {
@@ -241,17 +244,17 @@ impl Decoder {
         Ok(message)
     }
 
-    /// Begins a message that continues the previous one and has `left` entries. Fails if they are too many.
-    fn begin_entries(&mut self, left: u64) -> Result<(), Error> {
-        let most = (self.bytes_max / ENTRY_OVERHEAD_BYTES) as u64;
-        if left > most {
+    /// Begins a message that continues the previous one and has `count` entries. Fails if they are too many.
+    fn begin_entries(&mut self, count: u64) -> Result<(), Error> {
+        let count_max = (self.bytes_max / ENTRY_OVERHEAD_BYTES) as u64;
+        if count > count_max {
             return Err(Error::TooLarge {
-                bytes: left.saturating_mul(ENTRY_OVERHEAD_BYTES as u64),
+                bytes: count.saturating_mul(ENTRY_OVERHEAD_BYTES as u64),
                 limit: self.bytes_max as u64,
             });
         }
         self.expect_next_entry(PartialAppend {
-            entries_left: left,
+            entries_left: count,
             ..PartialAppend::default()
         });
         Ok(())
@@ -287,15 +290,15 @@ impl Decoder {
     /// Builds the `MsgApp` for entries that continue the previous message, which gives the term and the index.
     fn finish_append(&mut self, so_far: PartialAppend, commit: u64) -> Message {
         self.state = State::Start;
-        let before = self.index;
-        self.index = before.saturating_add(so_far.entries.len() as u64);
+        let previous_index = self.index;
+        self.index = previous_index.saturating_add(so_far.entries.len() as u64);
         Message {
             r#type: Some(MessageType::MsgApp.into()),
             from: Some(self.remote.0),
             to: Some(self.local.0),
             term: Some(self.term),
             log_term: Some(self.term),
-            index: Some(before),
+            index: Some(previous_index),
             entries: so_far.entries,
             commit: Some(commit),
             ..Message::default()
@@ -315,18 +318,21 @@ pub(crate) fn decode_message(
     memory_max: usize,
 ) -> Result<Message, Error> {
     let malformed = |_| Error::Malformed("not a raft message");
-    let mut rest = bytes.as_ref();
-    let mut memory = rest.len();
-    while !rest.is_empty() {
-        let (field, wire_type) = decode_key(&mut rest).map_err(malformed)?;
+    // A first pass over the fields estimates the memory, before anything is allocated.
+    let mut unread = bytes.as_ref();
+    let mut memory = unread.len();
+    while !unread.is_empty() {
+        let (field, wire_type) = decode_key(&mut unread).map_err(malformed)?;
         match field {
             FIELD_ENTRIES => memory += ENTRY_OVERHEAD_BYTES,
             FIELD_RESPONSES => return Err(Error::Malformed("a message with nested responses")),
             _ => {}
         }
-        skip_field(wire_type, field, &mut rest, DecodeContext::default()).map_err(malformed)?;
+        skip_field(wire_type, field, &mut unread, DecodeContext::default()).map_err(malformed)?;
     }
-    if memory > memory_max.saturating_add(memory_max / 8) {
+    // The margin lets a message of the maximum size pass with the overhead of its entries.
+    let margin = memory_max / 8;
+    if memory > memory_max.saturating_add(margin) {
         return Err(Error::TooLarge {
             bytes: memory as u64,
             limit: memory_max as u64,

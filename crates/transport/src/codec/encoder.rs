@@ -55,10 +55,11 @@ pub(crate) fn approximate_size(message: &Message) -> usize {
 /// Encodes messages for a stream in order.
 pub(crate) fn encode_batch(kind: StreamKind, messages: Vec<Message>) -> Chunks {
     let mut writer = Writer::default();
-    let all: usize = messages.iter().map(approximate_size).sum();
+    let total_bytes: usize = messages.iter().map(approximate_size).sum();
     let entries = messages.iter().flat_map(|message| &message.entries);
-    let shared: usize = entries.filter_map(shared_len).sum();
-    writer.buffer.reserve((all - shared).min(BATCH_BYTES_MAX));
+    let shared_bytes: usize = entries.filter_map(shared_len).sum();
+    let copied_bytes = total_bytes - shared_bytes;
+    writer.buffer.reserve(copied_bytes.min(BATCH_BYTES_MAX));
     for message in messages {
         if kind == StreamKind::MsgApp {
             writer.buffer.put_u8(TYPE_MSG_APP);
@@ -94,7 +95,11 @@ fn shared_len(entry: &Entry) -> Option<usize> {
 
 /// Writes the length of a message and then the message. The data of large entries is not copied.
 fn write_framed(writer: &mut Writer, mut message: Message) {
-    if message.entries.iter().find_map(shared_len).is_none() {
+    let has_large_entry = message
+        .entries
+        .iter()
+        .any(|entry| shared_len(entry).is_some());
+    if !has_large_entry {
         writer.buffer.put_u64(message.encoded_len() as u64);
         message
             .encode(&mut writer.buffer)
@@ -103,15 +108,15 @@ fn write_framed(writer: &mut Writer, mut message: Message) {
     }
     // Decoders accept fields in any order. So the entries go last, and their data can be referenced instead of copied.
     let entries = std::mem::take(&mut message.entries);
-    let bodies = entries.into_iter().map(EntryParts::new);
-    let bodies: Vec<EntryParts> = bodies.collect();
-    let length = message.encoded_len() + bodies.iter().map(EntryParts::field_len).sum::<usize>();
+    let entries: Vec<EntryParts> = entries.into_iter().map(EntryParts::new).collect();
+    let entries_len: usize = entries.iter().map(EntryParts::field_len).sum();
+    let length = message.encoded_len() + entries_len;
     writer.buffer.put_u64(length as u64);
     message
         .encode(&mut writer.buffer)
         .expect("a growing buffer has room");
-    for body in bodies {
-        body.write(writer);
+    for entry in entries {
+        entry.write(writer);
     }
 }
 

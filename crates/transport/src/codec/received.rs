@@ -1,7 +1,7 @@
 //! Received bytes that are not decoded yet.
 use bytes::{Bytes, BytesMut};
 
-/// Appends `more` to `buffer`. They are copied only if the buffer still has the beginning of something.
+/// Appends `more` to `buffer`. The bytes are copied only if the buffer is not empty.
 pub(super) fn append(buffer: &mut Bytes, more: Bytes) {
     if buffer.is_empty() {
         *buffer = more;

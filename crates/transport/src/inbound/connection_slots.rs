@@ -107,12 +107,19 @@ impl ConnectionSlots {
 impl State {
     /// Tells the connection that has been idle longest to close, unless an evicted connection is still open.
     fn evict_idle(&mut self) {
-        if self.connections.values().any(|visitor| visitor.is_evicted) {
+        if self
+            .connections
+            .values()
+            .any(|connection| connection.is_evicted)
+        {
             return;
         }
-        let silent = self.connections.values_mut();
-        let silent = silent.filter(|visitor| visitor.idle_since.is_some());
-        if let Some(oldest) = silent.min_by_key(|visitor| visitor.idle_since) {
+        let longest_idle = self
+            .connections
+            .values_mut()
+            .filter(|connection| connection.idle_since.is_some())
+            .min_by_key(|connection| connection.idle_since);
+        if let Some(oldest) = longest_idle {
             oldest.is_evicted = true;
             oldest.eviction.notify_one();
         }
@@ -120,11 +127,11 @@ impl State {
 }
 
 impl ConnectionSlot {
-    /// Records whether the connection is handling a request.
+    /// Records whether the connection is handling a request. An idle one may be evicted, so a waiting listener is woken.
     pub(crate) fn set_busy(&self, is_busy: bool) {
         let mut state = self.slots.state.lock();
         if let Some(connection) = state.connections.get_mut(&self.number) {
-            connection.idle_since = (!is_busy).then(Instant::now);
+            connection.idle_since = if is_busy { None } else { Some(Instant::now()) };
         }
         drop(state);
         if !is_busy {

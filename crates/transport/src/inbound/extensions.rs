@@ -86,9 +86,10 @@ fn handle_lease_request(
         LeaseRequest::Renew(id) => {
             let renewing = service.renew_lease(id);
             Box::pin(async move {
-                let renewed = timeout(RENEWAL_TIMEOUT, renewing).await;
-                let ttl_s =
-                    renewed.ok_or_else(|| RejectReason::Other(TIMED_OUT_TEXT.to_owned()))??;
+                let Some(renewed) = timeout(RENEWAL_TIMEOUT, renewing).await else {
+                    return Err(RejectReason::Other(TIMED_OUT_TEXT.to_owned()));
+                };
+                let ttl_s = renewed?;
                 Ok(LeaseTtl {
                     remaining: ttl_s,
                     granted: ttl_s,
@@ -112,26 +113,27 @@ fn handle_lease_request(
 /// late one is `None`.
 async fn join_except_stragglers<T: Unpin>(mut futures: Vec<BoxFuture<T>>) -> Vec<Option<T>> {
     let mut answers: Vec<Option<T>> = futures.iter().map(|_| None).collect();
-    let mut patience: Option<Pin<Box<Sleep>>> = None;
+    let mut straggler_timer: Option<Pin<Box<Sleep>>> = None;
     std::future::poll_fn(|cx| {
-        let mut missing = 0;
+        let mut pending_count = 0;
         for (answer, future) in answers.iter_mut().zip(&mut futures) {
             if answer.is_none() {
                 match future.as_mut().poll(cx) {
                     Poll::Ready(value) => *answer = Some(value),
-                    Poll::Pending => missing += 1,
+                    Poll::Pending => pending_count += 1,
                 }
             }
         }
-        if missing == 0 {
+        if pending_count == 0 {
             return Poll::Ready(());
         }
-        if missing == answers.len() {
+        if pending_count == answers.len() {
             return Poll::Pending;
         }
-        let patience =
-            patience.get_or_insert_with(|| Box::pin(tokio::time::sleep(STRAGGLER_TIMEOUT)));
-        patience.as_mut().poll(cx)
+        // The timer starts with the first result.
+        let timer =
+            straggler_timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(STRAGGLER_TIMEOUT)));
+        timer.as_mut().poll(cx)
     })
     .await;
     answers

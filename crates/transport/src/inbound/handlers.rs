@@ -75,11 +75,15 @@ pub(super) async fn promote(
     if request.method() != Method::POST {
         return method_not_allowed(Some("POST"));
     }
-    let id = path.strip_prefix(PROMOTE_PREFIX).unwrap_or_default();
-    let is_number = !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_digit());
-    let Some(id) = id.parse().ok().filter(|_| is_number) else {
-        let text = format!("member {id} not found in cluster");
-        return with_cluster_id(shared, error(StatusCode::NOT_FOUND, text));
+    let id_text = path.strip_prefix(PROMOTE_PREFIX).unwrap_or_default();
+    // `parse` alone would accept a sign.
+    let has_only_digits = id_text.bytes().all(|byte| byte.is_ascii_digit());
+    let id = match id_text.parse() {
+        Ok(id) if has_only_digits => id,
+        _ => {
+            let text = format!("member {id_text} not found in cluster");
+            return with_cluster_id(shared, error(StatusCode::NOT_FOUND, text));
+        }
     };
     let token = request.headers().get(AUTHORIZATION);
     let token = token
@@ -175,16 +179,20 @@ pub(super) async fn time_to_live(shared: &Arc<Shared>, request: Request<Incoming
         Ok(body) => body,
         Err(refused) => return refused,
     };
-    let asked = LeaseInternalRequest::decode(&body[..]).ok();
-    let Some(asked) = asked.and_then(|asked| asked.lease_time_to_live_request) else {
+    let Ok(LeaseInternalRequest {
+        lease_time_to_live_request: Some(request),
+    }) = LeaseInternalRequest::decode(&body[..])
+    else {
         return error(StatusCode::BAD_REQUEST, "error unmarshalling request");
     };
-    let described = shared.service.time_to_live(LeaseId(asked.id), asked.keys);
-    match described.await {
+    let lookup = shared
+        .service
+        .time_to_live(LeaseId(request.id), request.keys);
+    match lookup.await {
         Ok(lease) => {
             let answer = LeaseTimeToLiveResponse {
                 header: Some(ResponseHeader::default()),
-                id: asked.id,
+                id: request.id,
                 ttl: lease.ttl_s,
                 granted_ttl: lease.granted_ttl_s,
                 keys: lease.keys,

@@ -65,7 +65,7 @@ pub(crate) async fn serve(shared: Arc<Shared>, listener: ActiveListener) {
             Ok(incoming) => {
                 failures = 0;
                 let slot = tokio::select! {
-                    place = shared.connection_slots.acquire() => place,
+                    slot = shared.connection_slots.acquire() => slot,
                     () = wait_until_stopped(&mut stopped) => return,
                 };
                 tokio::spawn(serve_on_its_thread(Arc::clone(&shared), incoming, slot));
@@ -75,6 +75,7 @@ pub(crate) async fn serve(shared: Arc<Shared>, listener: ActiveListener) {
                     tracing::warn!(error = %error, "failed to accept a peer connection");
                 }
                 failures = failures.wrapping_add(1);
+                // The process may be out of file descriptors.
                 shared.connection_slots.evict_idle();
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
@@ -124,23 +125,26 @@ async fn serve_connection(
     let shared_writer = socket.shared_writer();
     let deferred_eof = socket.deferred_eof();
     let service = service_fn(|mut request: Request<Incoming>| {
+        // A stream that this request opens can then write directly to the socket.
         request.extensions_mut().insert(Arc::clone(&shared_writer));
         let shared = Arc::clone(&handler_shared);
-        let place = &slot;
+        let slot = &slot;
         let on_entry_stream = &on_entry_stream;
+        // A client that has sent a complete request gets its response even if it then closes its sending side.
         let is_complete = request.body().is_end_stream();
-        let answering = is_complete.then(|| DeferEofGuard::begin(&deferred_eof));
+        let eof_guard = is_complete.then(|| DeferEofGuard::begin(&deferred_eof));
         async move {
-            place.set_busy(true);
+            slot.set_busy(true);
             let answer = route::handle(&shared, request).await;
-            // A connection with a stream carries nothing else from now on.
-            place.set_busy(matches!(answer.body(), ResponseBody::Stream(_)));
+            // A connection with a stream stays busy, because it carries nothing else from now on.
+            let is_stream = matches!(answer.body(), ResponseBody::Stream(_));
+            slot.set_busy(is_stream);
             if let ResponseBody::Stream(stream) = answer.body()
                 && let Some(peer) = stream.receiver_of_entries()
             {
                 let _ = on_entry_stream.try_send(peer);
             }
-            drop(answering);
+            drop(eof_guard);
             Ok::<_, Infallible>(answer)
         }
     });
@@ -153,13 +157,16 @@ async fn serve_connection(
         .title_case_headers(true)
         .serve_connection(TokioIo::new(socket), service);
     let mut serving = std::pin::pin!(serving);
-    let ended = tokio::select! {
-        ended = &mut serving => Some(ended),
-        () = slot.wait_for_eviction() => return tracing::debug!(address, "closed an idle connection to admit another"),
+    let result_before_stop = tokio::select! {
+        result = &mut serving => Some(result),
+        () = slot.wait_for_eviction() => {
+            tracing::debug!(address, "closed an idle connection to admit another");
+            return;
+        }
         () = wait_until_stopped(&mut stopped) => None,
     };
-    let ended = match ended {
-        Some(ended) => ended,
+    let result = match result_before_stop {
+        Some(result) => result,
         None => {
             serving.as_mut().graceful_shutdown();
             // Streams end after they have sent their queued messages. A blocked write has its own timeout.
@@ -167,7 +174,7 @@ async fn serve_connection(
             timeout(write_timeout, serving).await.unwrap_or(Ok(()))
         }
     };
-    if let Err(error) = ended {
+    if let Err(error) = result {
         tracing::debug!(address, error = %error, "a peer connection was interrupted");
     }
 }

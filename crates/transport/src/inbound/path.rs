@@ -20,14 +20,16 @@ pub(super) enum RouteTarget {
 /// slash never matches a route.
 pub(super) fn resolve_path(uri: &Uri) -> RouteTarget {
     let given = uri.path();
-    let query = uri.query().filter(|query| !query.is_empty());
-    let query = query.map_or_else(String::new, |query| format!("?{query}"));
+    let query = match uri.query() {
+        None | Some("") => String::new(),
+        Some(query) => format!("?{query}"),
+    };
     let cleaned = path::clean(given);
     if cleaned != given {
         return RouteTarget::Redirect(path::escape_path(&cleaned) + &query);
     }
     match decode(given) {
-        Some(decoded) if WITH_SLASH.contains(&&decoded[..]) => {
+        Some(decoded) if WITH_SLASH.contains(&decoded.as_str()) => {
             RouteTarget::Redirect(format!("{decoded}/{query}"))
         }
         Some(decoded) => RouteTarget::Path(decoded),
@@ -38,15 +40,14 @@ pub(super) fn resolve_path(uri: &Uri) -> RouteTarget {
 /// Decodes a path. Returns `None` if the path is invalid or contains an encoded slash.
 fn decode(path: &str) -> Option<String> {
     let mut bytes = Vec::with_capacity(path.len());
-    let mut rest = path.bytes();
-    while let Some(byte) = rest.next() {
+    let mut encoded = path.bytes();
+    while let Some(byte) = encoded.next() {
         if byte != b'%' {
             bytes.push(byte);
             continue;
         }
-        let mut digit = || char::from(rest.next()?).to_digit(16);
-        let high = digit()?;
-        let low = digit()?;
+        let high = char::from(encoded.next()?).to_digit(16)?;
+        let low = char::from(encoded.next()?).to_digit(16)?;
         let byte = u8::try_from(high * 16 + low).ok()?;
         if byte == b'/' {
             return None;

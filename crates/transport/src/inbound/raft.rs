@@ -14,6 +14,7 @@ use super::route::{
     add_remote_from_request, add_remote_with_id, check_sender, peer_urls, read_body,
     set_connection_close,
 };
+use crate::Error;
 use crate::codec::{StreamKind, decode_message};
 use crate::headers::{
     CLUSTER_ID, CRC32, RAFT_TO, SERVER_FROM, SERVER_VERSION, checksum_in, checksum_of, id_in,
@@ -55,16 +56,7 @@ async fn receive_message(shared: &Arc<Shared>, request: Request<Incoming>) -> Ht
             return error(StatusCode::BAD_REQUEST, "error reading raft message");
         }
     };
-    let decoded = decode_message(&body[..], MESSAGE_BYTES_MAX).map_err(|cause| cause.to_string());
-    let checked = decoded.and_then(|message| match &checksum {
-        Ok(Some(checksum)) if *checksum != checksum_of(&body) => Err("wrong checksum".to_owned()),
-        Ok(None) if requires_checksum(shared, MemberId(message.from()), sender_in_header) => {
-            Err("no checksum, although its sender uses checksums".to_owned())
-        }
-        Ok(_) => Ok(message),
-        Err(cause) => Err(cause.to_string()),
-    });
-    let message = match checked {
+    let message = match decode_checked(shared, &body, &checksum, sender_in_header) {
         Ok(message) => message,
         Err(cause) => {
             tracing::warn!(
@@ -79,23 +71,52 @@ async fn receive_message(shared: &Arc<Shared>, request: Request<Incoming>) -> Ht
     let from = MemberId(message.from());
     let counters = shared.registry.of_sender(Some(from));
     counters.received_bytes.add(body.len() as u64);
-    if check_message(shared, &message).is_ok() {
-        if let (Ok(None), Some(peer)) = (checksum, shared.peers.read().get(&from)) {
-            peer.state.record_plain_post();
-        }
-        // Only unknown senders are passed to `contacted` here. For peers this happens when they open a stream.
-        if sender_in_header == Some(from) && !shared.peers.read().contains_key(&from) {
-            shared.receiver.contacted(from, urls);
-        }
-        if is_paused(shared, from) || shared.receiver.messages(vec![message]) == 0 {
-            return no_content();
-        }
-        counters.received_failures.add(1);
+    if check_message(shared, &message).is_err() {
+        return processing_error();
     }
+    let has_no_checksum = matches!(checksum, Ok(None));
+    if has_no_checksum && let Some(peer) = shared.peers.read().get(&from) {
+        peer.state.record_plain_post();
+    }
+    // Only unknown senders are passed to `contacted` here. For peers this happens when they open a stream.
+    if sender_in_header == Some(from) && !shared.peers.read().contains_key(&from) {
+        shared.receiver.contacted(from, urls);
+    }
+    if is_paused(shared, from) {
+        return no_content();
+    }
+    let dropped = shared.receiver.messages(vec![message]);
+    if dropped > 0 {
+        counters.received_failures.add(1);
+        return processing_error();
+    }
+    no_content()
+}
+
+/// Decodes a posted message, and checks its body against the `checksum` in the headers. The error is the reason for the log.
+fn decode_checked(
+    shared: &Shared,
+    body: &[u8],
+    checksum: &Result<Option<HeaderValue>, Error>,
+    sender_in_header: Option<MemberId>,
+) -> Result<Message, String> {
+    let message = decode_message(body, MESSAGE_BYTES_MAX).map_err(|cause| cause.to_string())?;
+    match checksum {
+        Ok(Some(checksum)) if *checksum != checksum_of(body) => Err("wrong checksum".to_owned()),
+        Ok(None) if requires_checksum(shared, MemberId(message.from()), sender_in_header) => {
+            Err("no checksum, although its sender uses checksums".to_owned())
+        }
+        Ok(_) => Ok(message),
+        Err(cause) => Err(cause.to_string()),
+    }
+}
+
+/// Creates the response to a posted message that was rejected or dropped. It closes the connection.
+fn processing_error() -> HttpResponse {
     let text = "error processing raft message";
-    let mut refused = error(StatusCode::INTERNAL_SERVER_ERROR, text);
-    set_connection_close(&mut refused);
-    refused
+    let mut response = error(StatusCode::INTERNAL_SERVER_ERROR, text);
+    set_connection_close(&mut response);
+    response
 }
 
 /// Rejects messages from removed members and messages for another member. The error is the reason.
@@ -142,13 +163,16 @@ pub(super) fn requires_checksum(
     sender_in_header: Option<MemberId>,
 ) -> bool {
     let peers = shared.peers.read();
-    let all_peers_are_quorate =
-        || !peers.is_empty() && peers.values().all(|peer| peer.state.is_quorate());
-    let all = || sender_in_header != Some(from) && all_peers_are_quorate();
-    let known = peers
-        .get(&from)
-        .map(|peer| peer.state.has_checksummed_stream());
-    shared.config.checksums && known.unwrap_or_else(all)
+    if !shared.config.checksums {
+        return false;
+    }
+    if let Some(peer) = peers.get(&from) {
+        return peer.state.has_checksummed_stream();
+    }
+    if sender_in_header == Some(from) {
+        return false;
+    }
+    !peers.is_empty() && peers.values().all(|peer| peer.state.is_quorate())
 }
 
 /// Handles `GET /raft/stream/KIND/ID`: starts a stream to the member that sent the request.
@@ -172,6 +196,18 @@ pub(super) fn stream(
     answer
 }
 
+/// Splits `/raft/stream/KIND/ID` into the kind of the stream and the text of the sender's id.
+fn parse_stream_path(path: &str) -> Option<(StreamKind, &str)> {
+    let kind_and_id = path.strip_prefix("/raft/stream/").unwrap_or(path);
+    let (kind_name, id) = kind_and_id.split_once('/')?;
+    if id.contains('/') {
+        return None;
+    }
+    let kinds = [StreamKind::MsgApp, StreamKind::Message];
+    let kind = kinds.into_iter().find(|kind| kind.path() == kind_name)?;
+    Some((kind, id))
+}
+
 /// Checks the path, sender and recipient of a request for a stream, and attaches the response body to the peer's
 /// writer.
 fn begin_stream(
@@ -179,13 +215,7 @@ fn begin_stream(
     path: &str,
     request: &Request<Incoming>,
 ) -> Result<HttpResponse, ErrorResponse> {
-    let rest = path.strip_prefix("/raft/stream/").unwrap_or(path);
-    let kinds = [StreamKind::MsgApp, StreamKind::Message];
-    let stream_path = rest.split_once('/').and_then(|(name, id)| {
-        let kind = kinds.into_iter().find(|kind| kind.path() == name)?;
-        (!id.contains('/')).then_some((kind, id))
-    });
-    let Some((kind, id)) = stream_path else {
+    let Some((kind, id)) = parse_stream_path(path) else {
         return Err(reject(StatusCode::NOT_FOUND, "invalid path"));
     };
     let Some(from) = parse_id(id) else {
@@ -205,8 +235,8 @@ fn begin_stream(
         return Err(reject(StatusCode::GONE, "removed member"));
     }
     let to = request.headers().get(RAFT_TO);
-    let own = shared.identity.member_id.to_string();
-    let is_for_us = to.map(HeaderValue::as_bytes) == Some(own.as_bytes());
+    let own_id = shared.identity.member_id.to_string();
+    let is_for_us = to.map(HeaderValue::as_bytes) == Some(own_id.as_bytes());
     if is_for_us && from != shared.identity.member_id {
         shared.receiver.contacted(from, peer_urls(request));
     }
@@ -225,14 +255,16 @@ fn begin_stream(
         );
         return Err(reject(StatusCode::PRECONDITION_FAILED, "to field mismatch"));
     }
-    let asked = checksum_in(request.headers());
-    let checksummed =
-        shared.config.checksums && matches!(asked, Ok(Some(value)) if *value == CRC32);
-    // A stream lasts, so it waits until the peer is known to be etcd. Posts carry the messages meanwhile.
-    if asked.is_err() || !checksummed && shared.config.checksums && peer.state.is_quorate() {
+    let checksum_header = checksum_in(request.headers());
+    let requests_checksums = matches!(checksum_header, Ok(Some(value)) if *value == CRC32);
+    let checksummed = shared.config.checksums && requests_checksums;
+    // A stream lasts long, so one without checksums is refused until the peer is known to be etcd. POST requests carry the
+    // messages meanwhile.
+    let lacks_checksums = shared.config.checksums && !requests_checksums && peer.state.is_quorate();
+    if checksum_header.is_err() || lacks_checksums {
         return Err(reject(StatusCode::BAD_REQUEST, "stream without checksums"));
     }
-    // HTTP/1.0 has no chunked bodies.
+    // Direct writes are framed as chunks, which HTTP/1.0 does not have.
     let is_chunked = request.version() == Version::HTTP_11;
     let direct_writer = request.extensions().get::<Arc<SharedWriter>>();
     let direct_writer = direct_writer.filter(|_| is_chunked).cloned();

@@ -68,7 +68,8 @@ pub(super) fn with_content(
     content_type: &'static str,
     body: impl Into<Bytes>,
 ) -> HttpResponse {
-    let body = ResponseBody::Whole(Some(body.into()).filter(|body: &Bytes| !body.is_empty()));
+    let body: Bytes = body.into();
+    let body = ResponseBody::Whole((!body.is_empty()).then_some(body));
     let mut answer = response(status, body);
     let content_type = HeaderValue::from_static(content_type);
     answer.headers_mut().insert(CONTENT_TYPE, content_type);

@@ -40,9 +40,10 @@ pub(super) async fn handle(shared: &Arc<Shared>, request: Request<Incoming>) -> 
         RouteTarget::Path(path) => path,
         RouteTarget::Redirect(location) => return redirect(request.method(), &location),
     };
-    let is_ignored = has_long_body(&request) && !is_body_read(request.method(), &path);
+    // The next request on the connection would follow a long body that nobody reads.
+    let leaves_body_unread = has_long_body(&request) && !is_body_read(request.method(), &path);
     let mut answer = dispatch(shared, &path, request).await;
-    if is_ignored {
+    if leaves_body_unread {
         set_connection_close(&mut answer);
     }
     answer
@@ -96,23 +97,25 @@ pub(super) fn check_sender(
     shared: &Arc<Shared>,
     request: &Request<Incoming>,
 ) -> Result<(), ErrorResponse> {
-    shared.identity.check(request.headers()).map_err(|refusal| {
-        let text = |name| {
-            Some(truncate_for_log(
-                request.headers().get(name)?.to_str().ok()?,
-            ))
-        };
-        let from = text(SERVER_FROM);
-        let cluster = text(CLUSTER_ID);
-        let id = id_in(request.headers(), SERVER_FROM).map_or(0, |id| id.0);
-        // A member that decides how to start has no ids yet.
-        let is_starting = id == 0 && cluster == Some("0");
-        if matches!(refusal, Error::ClusterMismatch) && !is_starting {
-            *shared.met_other_cluster.lock() = Some(Instant::now());
-        }
-        if is_starting || !shared.log_limiter.allow("refused sender", id) {
-            // The sender repeats its requests, so the log is rate-limited.
-        } else if matches!(refusal, Error::ClusterMismatch) {
+    let Err(refusal) = shared.identity.check(request.headers()) else {
+        return Ok(());
+    };
+    let header_text = |name| {
+        let text = request.headers().get(name)?.to_str().ok()?;
+        Some(truncate_for_log(text))
+    };
+    let from = header_text(SERVER_FROM);
+    let cluster = header_text(CLUSTER_ID);
+    let id = id_in(request.headers(), SERVER_FROM).map_or(0, |id| id.0);
+    // A member that decides how to start has no ids yet.
+    let is_starting = id == 0 && cluster == Some("0");
+    let is_other_cluster = matches!(refusal, Error::ClusterMismatch);
+    if is_other_cluster && !is_starting {
+        *shared.met_other_cluster.lock() = Some(Instant::now());
+    }
+    // The sender repeats its requests, so the log is rate-limited.
+    if !is_starting && shared.log_limiter.allow("refused sender", id) {
+        if is_other_cluster {
             tracing::warn!(
                 "remote-peer-server-name" = from,
                 "remote-peer-cluster-id" = cluster,
@@ -125,8 +128,8 @@ pub(super) fn check_sender(
                 "failed version compatibility check"
             );
         }
-        Box::new(error(StatusCode::PRECONDITION_FAILED, refusal))
-    })
+    }
+    Err(Box::new(error(StatusCode::PRECONDITION_FAILED, refusal)))
 }
 
 /// Adds the sender of a request as a remote, so that it gets responses before it is known from the log. Does nothing if the
@@ -198,13 +201,12 @@ pub(super) async fn next_data(
         let frame = timeout(silence_max, body.frame())
             .await
             .ok_or(Error::TimedOut("the body stalled"))?;
-        match frame {
-            None => return Ok(None),
-            Some(frame) => {
-                if let Ok(data) = frame?.into_data() {
-                    return Ok(Some(data));
-                }
-            }
+        let Some(frame) = frame else {
+            return Ok(None);
+        };
+        // Trailers are skipped.
+        if let Ok(data) = frame?.into_data() {
+            return Ok(Some(data));
         }
     }
 }

@@ -39,15 +39,15 @@ const PIECES_AHEAD_MAX: usize = 8;
 ///
 /// Source: etcd v3.7.1 server/etcdserver/api/rafthttp/http.go `snapshotHandler`.
 pub(super) async fn receive(shared: &Arc<Shared>, request: Request<Incoming>) -> HttpResponse {
-    let nobody = shared.registry.of_sender(None);
+    let unknown_sender = shared.registry.of_sender(None);
     if request.method() != Method::POST {
-        nobody.snapshot_receive_failures.add(1);
+        unknown_sender.snapshot_receive_failures.add(1);
         return method_not_allowed(Some("POST"));
     }
     let mut answer = match check_sender(shared, &request) {
         Ok(()) => receive_snapshot(shared, request).await,
         Err(refused) => {
-            nobody.snapshot_receive_failures.add(1);
+            unknown_sender.snapshot_receive_failures.add(1);
             *refused
         }
     };
@@ -68,21 +68,21 @@ async fn receive_snapshot(shared: &Arc<Shared>, request: Request<Incoming>) -> H
     };
     let mut checksum = ChecksumReader::new(checksummed);
     let mut body = request.into_body();
-    let (message, rest) = match read_message(shared, &mut body, &mut checksum).await {
+    let (message, image_start) = match read_message(shared, &mut body, &mut checksum).await {
         Ok(read) => read,
         Err(cause) => {
-            let nobody = shared.registry.of_sender(None);
-            nobody.received_failures.add(1);
-            nobody.snapshot_receive_failures.add(1);
+            let unknown_sender = shared.registry.of_sender(None);
+            unknown_sender.received_failures.add(1);
+            unknown_sender.snapshot_receive_failures.add(1);
             tracing::warn!(error = %cause, "failed to decode Raft message");
             return error(StatusCode::BAD_REQUEST, decode_error_text(&cause));
         }
     };
     let from = MemberId(message.from());
     let counters = shared.registry.of_sender(Some(from));
-    if let Err(refused) = check(shared, &message)
-        .and_then(|()| checksum.check_present(shared, from, sender_in_header))
-    {
+    let checked = check(shared, &message)
+        .and_then(|()| checksum.check_present(shared, from, sender_in_header));
+    if let Err(refused) = checked {
         counters.snapshot_receive_failures.add(1);
         return *refused;
     }
@@ -96,7 +96,7 @@ async fn receive_snapshot(shared: &Arc<Shared>, request: Request<Incoming>) -> H
         "receiving database snapshot"
     );
     let _inflight = Gauge::increment(&counters, |counters| &counters.snapshots_being_received);
-    match store(shared, body, rest, checksum, message, &counters).await {
+    match store(shared, body, image_start, checksum, message, &counters).await {
         Ok(form) => {
             let took = began.elapsed();
             tracing::info!(
@@ -157,9 +157,13 @@ async fn read_message(
     body: &mut Incoming,
     checksum: &mut ChecksumReader,
 ) -> Result<(Message, Bytes), Error> {
-    let nobody = MemberId(0);
-    let mut decoder = Decoder::new(StreamKind::Message, shared.identity.member_id, nobody)
-        .with_limit(MESSAGE_BYTES_MAX);
+    let unknown_sender = MemberId(0);
+    let mut decoder = Decoder::new(
+        StreamKind::Message,
+        shared.identity.member_id,
+        unknown_sender,
+    )
+    .with_limit(MESSAGE_BYTES_MAX);
     loop {
         if let Some(message) = decoder.next()? {
             return Ok((message, decoder.into_rest()));
@@ -243,11 +247,11 @@ enum WriteCommand {
 /// Stores an image, passes it to the receiver with its message, and returns its format. An incomplete image is removed. Fails
 /// at once if too many snapshots are being received.
 ///
-/// `rest` is the start of the image, which was already read from `body` together with the message.
+/// `image_start` was already read from `body` together with the message.
 async fn store(
     shared: &Shared,
     mut body: Incoming,
-    rest: Bytes,
+    image_start: Bytes,
     mut checksum: ChecksumReader,
     message: Message,
     counters: &Counters,
@@ -269,15 +273,18 @@ async fn store(
         file.deliver(message, &*receiver).map(|()| form)
     });
     let transfer = async move {
-        let mut data = Some(rest);
-        while let Some(piece) = data {
+        let mut next_piece = Some(image_start);
+        while let Some(piece) = next_piece {
             counters.received_bytes.add(piece.len() as u64);
-            // The channel is closed only if the writing thread failed. That thread returns the error.
-            if !piece.is_empty() && pieces.send(WriteCommand::Data(piece)).await.is_err() {
-                return Ok(());
+            if !piece.is_empty() {
+                let sent = pieces.send(WriteCommand::Data(piece)).await;
+                if sent.is_err() {
+                    // The channel is closed only if the writing thread failed. That thread returns the error.
+                    return Ok(());
+                }
             }
-            let next = next_data(&mut body, shared.config.snapshot_timeout).await?;
-            data = next.map(|data| checksum.take_payload(&data));
+            let data = next_data(&mut body, shared.config.snapshot_timeout).await?;
+            next_piece = data.map(|data| checksum.take_payload(&data));
         }
         checksum.verify()?;
         let _ = pieces.send(WriteCommand::End).await;

@@ -80,19 +80,18 @@ impl Newcomer {
         words.next()?.parse().ok()
     }
 
+    /// Remembers the caller's peer URLs, and responds: with the response that was set for the request's topic, or else with
+    /// status 503, the token, and whether the member is empty.
     fn respond_to(&self, request: &Parts) -> Response<Bytes> {
         let urls = request.headers.get(PEER_URLS);
-        let urls = urls.and_then(|urls| urls.to_str().ok());
+        let urls = urls.and_then(|urls| urls.to_str().ok()).unwrap_or("");
         let mut callers = self.callers.lock();
-        if let Some(urls) = urls.filter(|urls| !urls.is_empty() && callers.len() < CALLERS_MAX) {
+        if !urls.is_empty() && callers.len() < CALLERS_MAX {
             callers.insert(urls.split(',').map(str::to_owned).collect());
         }
-        let topic = request.uri.path().strip_prefix(EXTENSION_PREFIX);
-        if let Some((_, body)) = self
-            .told
-            .lock()
-            .as_ref()
-            .filter(|(own, _)| topic == Some(own))
+        let requested_topic = request.uri.path().strip_prefix(EXTENSION_PREFIX);
+        if let Some((topic, body)) = &*self.told.lock()
+            && requested_topic == Some(*topic)
         {
             let mut response = Response::new(body.clone());
             response.headers_mut().insert(CHECKSUM, checksum_of(body));
@@ -194,19 +193,20 @@ async fn serve(
             continue;
         };
         let respond = respond.clone();
-        let answer = service_fn(move |request: Request<Incoming>| {
+        let service = service_fn(move |request: Request<Incoming>| {
             let (head, body) = request.into_parts();
             let mut answer = respond(&head).map(Full::new);
             let headers = answer.headers_mut();
             headers.insert(CONNECTION, HeaderValue::from_static("close"));
             async move {
+                // The body is read first, because closing a connection with unread bytes would reset it.
                 let skipped = Limited::new(body, SKIPPED_BYTES_MAX).collect();
                 let _ = tokio::time::timeout(REQUEST_TIME_MAX, skipped).await;
                 Ok::<_, Infallible>(answer)
             }
         });
-        let mut serving = http1::Builder::new();
-        serving
+        let mut builder = http1::Builder::new();
+        builder
             .timer(TokioTimer::new())
             .header_read_timeout(REQUEST_TIME_MAX)
             .title_case_headers(true);
@@ -215,7 +215,9 @@ async fn serve(
                 return;
             };
             // If the connection fails, the client repeats its request.
-            let _ = serving.serve_connection(TokioIo::new(socket), answer).await;
+            let _ = builder
+                .serve_connection(TokioIo::new(socket), service)
+                .await;
         });
     }
 }

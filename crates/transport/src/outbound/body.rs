@@ -79,23 +79,25 @@ impl SnapshotBody {
             Some(head) => Some(Ok(head)),
             None => std::task::ready!(self.pieces.poll_recv(cx)),
         };
-        let piece = match piece {
+        match piece {
             Some(Ok(piece)) => {
                 if let Some(hasher) = &mut self.hasher {
                     hasher.update(&piece);
                 }
-                Some(Ok(piece))
+                Poll::Ready(Some(Ok(Frame::data(piece))))
             }
-            // An incomplete image gets no checksum, so that the receiver detects the failure.
             Some(Err(error)) => {
+                // An incomplete image gets no checksum, so that the receiver detects the failure.
                 self.hasher = None;
-                Some(Err(error))
+                Poll::Ready(Some(Err(error)))
             }
-            None => self.hasher.take().map(|hasher| {
-                let checksum = hasher.finalize().to_be_bytes();
-                Ok(Bytes::copy_from_slice(&checksum))
-            }),
-        };
-        Poll::Ready(piece.map(|piece| piece.map(Frame::data)))
+            None => {
+                let Some(hasher) = self.hasher.take() else {
+                    return Poll::Ready(None);
+                };
+                let checksum = Bytes::copy_from_slice(&hasher.finalize().to_be_bytes());
+                Poll::Ready(Some(Ok(Frame::data(checksum))))
+            }
+        }
     }
 }

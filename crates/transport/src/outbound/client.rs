@@ -217,15 +217,15 @@ impl PeerClient {
         call.body = Bytes::from(json::write_hash_request(revision));
         self.try_each_url(urls, &call, |reply| {
             let text = reply.text();
+            let is_refused = matches!(
+                reply.status,
+                StatusCode::BAD_REQUEST | StatusCode::PRECONDITION_FAILED
+            );
             for refusal in [
                 RejectReason::Compacted,
                 RejectReason::FutureRevision,
                 RejectReason::ClusterMismatch,
             ] {
-                let is_refused = matches!(
-                    reply.status,
-                    StatusCode::BAD_REQUEST | StatusCode::PRECONDITION_FAILED
-                );
                 if is_refused && text.contains(&refusal.to_string()) {
                     return Err(refusal.into());
                 }
@@ -267,7 +267,9 @@ impl PeerClient {
             StatusCode::PRECONDITION_FAILED => {
                 let text = reply.text();
                 let known = [RejectReason::LearnerNotReady, RejectReason::NotLearner];
-                let reason = known.into_iter().find(|r| text.contains(&r.to_string()));
+                let reason = known
+                    .into_iter()
+                    .find(|reason| text.contains(&reason.to_string()));
                 Err(reason.unwrap_or(RejectReason::Other(text)).into())
             }
             _ => {
@@ -354,7 +356,7 @@ impl PeerClient {
         call: &PeerRequest,
         read: impl Fn(&PeerResponse) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let mut failed = Error::Url {
+        let mut last_error = Error::Url {
             url: String::new(),
             what: "is missing",
         };
@@ -368,11 +370,11 @@ impl PeerClient {
                 Err(refused @ Error::Refused(_)) => return Err(refused),
                 Err(error) => {
                     tracing::debug!(address = %url, path = %call.path, error = %error, "failed to query a member");
-                    failed = error;
+                    last_error = error;
                 }
             }
         }
-        Err(failed)
+        Err(last_error)
     }
 }
 
@@ -428,6 +430,9 @@ pub(crate) async fn run_on_runtime<T: Send + 'static>(
     // Dropping the `JoinSet` aborts the request if the caller stops waiting.
     let mut tasks = JoinSet::new();
     tasks.spawn_on(request, handle);
-    let answer = tasks.join_next().await;
-    answer.ok_or(Error::Stopped)?.map_err(|_| Error::Stopped)?
+    match tasks.join_next().await {
+        Some(Ok(result)) => result,
+        // The task was cancelled with its runtime, or has panicked.
+        Some(Err(_)) | None => Err(Error::Stopped),
+    }
 }

@@ -51,8 +51,9 @@ pub(crate) async fn connect(
 ) -> Result<Stream, Error> {
     let socket = if let Some(path) = url.socket_path() {
         *step = Step::Connect;
-        let socket = timeout(options.connect_timeout, UnixStream::connect(path)).await;
-        Socket::Unix(socket.ok_or(step.timed_out())??)
+        let connected = timeout(options.connect_timeout, UnixStream::connect(path)).await;
+        let socket = connected.ok_or(step.timed_out())??;
+        Socket::Unix(socket)
     } else {
         *step = Step::Lookup;
         let addresses = options.dialer.resolve(url.authority()).await?;
@@ -65,16 +66,18 @@ pub(crate) async fn connect(
         Socket::Tcp(socket)
     };
     *step = Step::Handshake;
-    match (url.tls_host(), &options.tls) {
-        (None, _) => Ok(socket.into()),
-        (Some(host), Some(tls)) => match Stream::connect_tls(socket, tls, host).await {
-            Err(error) if error.kind() == io::ErrorKind::TimedOut => Err(step.timed_out()),
-            stream => Ok(stream?),
-        },
-        (Some(_), None) => Err(Error::Url {
+    let Some(host) = url.tls_host() else {
+        return Ok(socket.into());
+    };
+    let Some(tls) = &options.tls else {
+        return Err(Error::Url {
             url: url.to_string(),
             what: "requires TLS, which is not configured",
-        }),
+        });
+    };
+    match Stream::connect_tls(socket, tls, host).await {
+        Err(error) if error.kind() == io::ErrorKind::TimedOut => Err(step.timed_out()),
+        stream => Ok(stream?),
     }
 }
 

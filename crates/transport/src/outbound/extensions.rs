@@ -129,6 +129,7 @@ pub(super) fn request(
     }
 }
 
+/// Returns the body of a successful response, after checking its checksum. Status 409 is a rejection by the peer's service.
 pub(super) fn read_response(reply: &PeerResponse) -> Result<Bytes, Error> {
     match reply.status {
         StatusCode::OK if reply.headers.get(CHECKSUM) == Some(&checksum_of(&reply.body)) => {
@@ -163,6 +164,7 @@ pub(crate) async fn run_lease_batches(
             peer.clone(),
             std::mem::take(&mut batch),
         ));
+        // The next batch collects requests until the earlier ones are answered, for at most `BATCH_DELAY`.
         let all_answered = async { while in_flight.join_next().await.is_some() {} };
         let _ = tokio::time::timeout(BATCH_DELAY, all_answered).await;
         if in_flight.len() == BATCHES_MAX {
@@ -243,9 +245,12 @@ pub(crate) fn encode_responses(answers: &[Result<LeaseTtl, RejectReason>]) -> By
             Err(RejectReason::NotCaughtUp) => 3,
             Err(_) => 4,
         });
-        let seconds = answer.as_ref().ok();
-        out.put_i64(seconds.map_or(0, |s| s.remaining));
-        out.put_i64(seconds.map_or(0, |s| s.granted));
+        let (remaining, granted) = match answer {
+            Ok(ttl) => (ttl.remaining, ttl.granted),
+            Err(_) => (0, 0),
+        };
+        out.put_i64(remaining);
+        out.put_i64(granted);
     }
     out.freeze()
 }
@@ -255,24 +260,22 @@ fn decode_responses(mut bytes: Bytes, count: usize) -> Result<Vec<Result<LeaseTt
     if bytes.len() != count * RESPONSE_BYTES {
         return Err(Error::Malformed("lease responses"));
     }
-    let mut read = || {
+    let mut responses = Vec::with_capacity(count);
+    for _ in 0..count {
         let code = bytes.get_u8();
-        let left = bytes.get_i64();
+        let remaining = bytes.get_i64();
         let granted = bytes.get_i64();
-        Err(Error::Refused(match code {
-            0 => {
-                return Ok(LeaseTtl {
-                    remaining: left,
-                    granted,
-                });
-            }
-            1 => RejectReason::LeaseNotFound,
-            2 => RejectReason::NotPrimary,
-            3 => RejectReason::NotCaughtUp,
-            _ => RejectReason::Other("lease: unknown error".to_owned()),
-        }))
-    };
-    Ok((0..count).map(|_| read()).collect())
+        // `encode_responses` documents the codes.
+        let response = match code {
+            0 => Ok(LeaseTtl { remaining, granted }),
+            1 => Err(RejectReason::LeaseNotFound),
+            2 => Err(RejectReason::NotPrimary),
+            3 => Err(RejectReason::NotCaughtUp),
+            _ => Err(RejectReason::Other("lease: unknown error".to_owned())),
+        };
+        responses.push(response.map_err(Error::Refused));
+    }
+    Ok(responses)
 }
 
 #[cfg(test)]

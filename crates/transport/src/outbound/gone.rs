@@ -14,13 +14,17 @@ pub(super) fn is_refusal<T>(attempt: &Result<T, Error>) -> bool {
 /// does not refuse.
 pub(super) async fn report_if_gone(shared: &Shared, peer: &PeerState) {
     let status = shared.peers.read().get(&peer.id).map(|peer| peer.status());
-    if status.is_none_or(|status| status.streams_open > 0) {
+    let Some(status) = status else { return };
+    if status.streams_open > 0 {
         return;
     }
+    // A single URL has just refused, and needs no second attempt.
     let urls = peer.picker.all();
-    for url in urls.iter().filter(|_| urls.len() > 1) {
-        if !is_refusal(&shared.pool.dial(url).await) {
-            return;
+    if urls.len() > 1 {
+        for url in &urls {
+            if !is_refusal(&shared.pool.dial(url).await) {
+                return;
+            }
         }
     }
     peer.receiver.gone(peer.id);

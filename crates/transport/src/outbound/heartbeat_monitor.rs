@@ -25,12 +25,13 @@ impl HeartbeatMonitor {
         };
         let gap = now - last;
         // A gap much longer than all before was a pause of a process. It says nothing about the interval.
-        let is_pause = self.interval.is_some_and(|known| {
-            gap > known.max(CONNECTION_TIMEOUT_DEFAULT) * HEARTBEATS_PER_TIMEOUT
-        });
-        if !is_pause {
-            self.interval = self.interval.max(Some(gap));
+        if let Some(interval) = self.interval {
+            let gap_max = interval.max(CONNECTION_TIMEOUT_DEFAULT) * HEARTBEATS_PER_TIMEOUT;
+            if gap > gap_max {
+                return;
+            }
         }
+        self.interval = self.interval.max(Some(gap));
     }
 
     /// Returns the maximum time for which the stream may be silent, at least `read_timeout`. It is fixed for a Quorate peer

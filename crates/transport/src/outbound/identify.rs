@@ -57,9 +57,10 @@ pub(crate) async fn member_at(
     None
 }
 
-/// Returns true if one of the URLs responds before a new connection to any connected peer would have.
+/// Returns true if one of the URLs responds within the time that a first request to a member may take.
 ///
-/// That time is measured, so it suits a slow network and a busy machine alike.
+/// That time is measured, as [`FIRST_REQUEST_ROUND_TRIPS`] round trips to the connected peers. So it suits a slow network and a
+/// busy machine alike.
 ///
 /// # Cancel safety
 ///
@@ -78,7 +79,7 @@ pub(crate) async fn responds_like_a_member(
         }
         false
     };
-    let round_trips = async {
+    let measured_timeout = async {
         for _ in 0..FIRST_REQUEST_ROUND_TRIPS {
             let urls = connected_urls(shared);
             request_versions(shared, urls, timeout).join_all().await;
@@ -88,15 +89,18 @@ pub(crate) async fn responds_like_a_member(
     tokio::select! {
         biased;
         has_responded = any_responds => has_responded,
-        () = round_trips => false,
+        () = measured_timeout => false,
     }
 }
 
+/// Returns the selected URL of each active peer.
 fn connected_urls(shared: &Shared) -> Vec<String> {
     let peers = shared.peers.read();
-    let connected = peers.values().filter(|p| p.state.active_since().is_some());
+    let connected = peers
+        .values()
+        .filter(|peer| peer.state.active_since().is_some());
     connected
-        .map(|p| p.state.picker.pick().to_string())
+        .map(|peer| peer.state.picker.pick().to_string())
         .collect()
 }
 
@@ -141,6 +145,7 @@ async fn has_peer(shared: &Shared, url: &PeerUrl, id: MemberId, timeout: Duratio
     let mut headers = shared.identity.request_headers();
     // Otherwise the other member would store this member's URLs as those of `id`.
     headers.remove(PEER_URLS);
+    // No member has the id 0, so the stream is always rejected. The status tells at which check.
     headers.insert(RAFT_TO, HeaderValue::from_static("0"));
     let call = PeerRequest {
         method: Method::GET,

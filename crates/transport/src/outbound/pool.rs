@@ -129,11 +129,16 @@ impl Pool {
         if let Some(mut sender) = self.take_idle(url, call.idempotent)
             && sender.ready().await.is_ok()
         {
-            match self.call_on(url, sender, call).await {
-                Err(Error::Http(error))
-                    if error.is_canceled()
-                        || (call.idempotent && error.is_incomplete_message()) => {}
-                answered => return answered,
+            let result = self.call_on(url, sender, call).await;
+            let may_repeat = match &result {
+                // A canceled request was never sent. An incomplete one may have arrived before the connection closed.
+                Err(Error::Http(error)) => {
+                    error.is_canceled() || (call.idempotent && error.is_incomplete_message())
+                }
+                _ => false,
+            };
+            if !may_repeat {
+                return result;
             }
         }
         let sender = dial(url, &self.dial, step).await?;
@@ -197,30 +202,32 @@ impl Pool {
     /// Removes the most recently used idle connection to a URL from the pool, if one is still usable.
     fn take_idle(&self, url: &PeerUrl, is_idempotent: bool) -> Option<SendRequest<RequestBody>> {
         let mut idle = self.idle.lock();
-        let kept = idle.get_mut(url.as_str())?;
+        let connections = idle.get_mut(url.as_str())?;
         let timeout = if is_idempotent {
             IDEMPOTENT_IDLE_TIMEOUT
         } else {
             IDLE_TIMEOUT
         };
-        kept.retain(|one| one.since.elapsed() < timeout && !one.sender.is_closed());
-        let newest = kept.pop();
-        if kept.is_empty() {
+        connections.retain(|connection| {
+            connection.since.elapsed() < timeout && !connection.sender.is_closed()
+        });
+        let newest = connections.pop();
+        if connections.is_empty() {
             idle.remove(url.as_str());
         }
-        newest.map(|one| one.sender)
+        newest.map(|connection| connection.sender)
     }
 
     /// Keeps a connection for reuse unless the URL has enough idle ones. Also closes all that were idle for too long.
     fn put_idle(&self, url: &PeerUrl, sender: SendRequest<RequestBody>) {
         let mut idle = self.idle.lock();
-        idle.retain(|_, kept| {
-            kept.retain(|one| one.since.elapsed() < IDEMPOTENT_IDLE_TIMEOUT);
-            !kept.is_empty()
+        idle.retain(|_, connections| {
+            connections.retain(|connection| connection.since.elapsed() < IDEMPOTENT_IDLE_TIMEOUT);
+            !connections.is_empty()
         });
-        let kept = idle.entry(url.as_str().to_owned()).or_default();
-        if kept.len() < IDLE_CONNECTIONS_MAX {
-            kept.push(IdleConnection {
+        let connections = idle.entry(url.as_str().to_owned()).or_default();
+        if connections.len() < IDLE_CONNECTIONS_MAX {
+            connections.push(IdleConnection {
                 sender,
                 since: Instant::now(),
             });

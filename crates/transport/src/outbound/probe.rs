@@ -39,13 +39,13 @@ pub(crate) async fn run_probe(shared: Arc<Shared>, peer: Arc<PeerState>) {
         let url = &urls[url_index as usize % urls.len()];
         let probed = probe(&shared, url, RESPONSE_TIMEOUT).await;
         peer.counters.record_probe(probed.as_ref().ok().copied());
-        let is_due = |line| shared.log_limiter.allow(line, peer.id.0);
+        let may_log = |line| shared.log_limiter.allow(line, peer.id.0);
         if probed.is_ok() {
             shared.log_limiter.reset(UNHEALTHY, peer.id.0);
         }
         match probed {
             Ok((rtt, difference_ns)) if has_clock_drift(rtt, difference_ns) => {
-                if is_due(DRIFT) {
+                if may_log(DRIFT) {
                     tracing::warn!(
                         "remote-peer-id" = %peer.id,
                         "clock-drift-ns" = difference_ns,
@@ -56,8 +56,9 @@ pub(crate) async fn run_probe(shared: Arc<Shared>, peer: Arc<PeerState>) {
             }
             Ok(_) => {}
             Err(error) => {
+                // The next probe tries another URL.
                 url_index = url_index.wrapping_add(1);
-                if is_due(UNHEALTHY) {
+                if may_log(UNHEALTHY) {
                     tracing::warn!(
                         "remote-peer-id" = %peer.id,
                         error = %error,
@@ -97,10 +98,11 @@ pub(super) async fn probe(
     if reply.status != StatusCode::OK {
         return Err(reply.unexpected_status());
     }
-    let theirs = json::parse_probe(&reply.body).ok_or(Error::Malformed("probe response"))?;
-    let half = i64::try_from(round_trip.as_nanos() / 2).unwrap_or(i64::MAX);
-    let ours = now_ns().saturating_sub(half);
-    Ok((round_trip, theirs.saturating_sub(ours)))
+    let peer_time_ns = json::parse_probe(&reply.body).ok_or(Error::Malformed("probe response"))?;
+    // The peer has read its clock about half a round trip ago.
+    let half_round_trip_ns = i64::try_from(round_trip.as_nanos() / 2).unwrap_or(i64::MAX);
+    let local_time_ns = now_ns().saturating_sub(half_round_trip_ns);
+    Ok((round_trip, peer_time_ns.saturating_sub(local_time_ns)))
 }
 
 /// Returns the system time in nanoseconds since 1970.

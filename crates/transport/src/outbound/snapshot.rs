@@ -58,6 +58,12 @@ struct OutgoingSnapshot {
     task: AbortHandle,
 }
 
+impl OutgoingSnapshot {
+    fn is_in_progress(&self) -> bool {
+        self.in_progress.strong_count() > 0
+    }
+}
+
 impl SnapshotSender {
     /// Starts sending a snapshot. A running transfer from an earlier term is aborted, because the peer would reject it. If any
     /// other transfer is running, the new snapshot is reported as failed instead.
@@ -69,25 +75,27 @@ impl SnapshotSender {
         open: OpenSnapshot,
     ) {
         let mut last = self.last.lock();
-        let is_under_way = |sending: &&OutgoingSnapshot| sending.in_progress.strong_count() > 0;
-        if let Some(sending) = last.as_ref().filter(is_under_way) {
-            if message.term() <= sending.term {
+        if let Some(previous) = last.as_ref()
+            && previous.is_in_progress()
+        {
+            if message.term() <= previous.term {
                 drop(last);
                 peer.counters.snapshot_send_failures.add(1);
                 peer.receiver.snapshot_sent(peer.id, false);
                 return;
             }
-            sending.task.abort();
+            previous.task.abort();
         }
-        let under_way = Arc::new(());
+        // The transfer counts as in progress until it drops this guard.
+        let progress_guard = Arc::new(());
         let term = message.term();
-        let in_progress = Arc::downgrade(&under_way);
+        let in_progress = Arc::downgrade(&progress_guard);
         let sending = transfer(
             Arc::clone(shared),
             Arc::clone(peer),
             message,
             open,
-            under_way,
+            progress_guard,
         );
         *last = Some(OutgoingSnapshot {
             term,
@@ -118,7 +126,7 @@ pub(crate) fn open_from_source(shared: &Shared, message: &Message) -> OpenSnapsh
 
 /// Sends one snapshot and reports the result to raft.
 ///
-/// `under_way` is the caller's guard against a second transfer to this peer. It is dropped before the report, because
+/// `progress_guard` is the caller's guard against a second transfer to this peer. It is dropped before the report, because
 /// raft may then send the next snapshot immediately.
 ///
 /// # Cancel safety
@@ -129,7 +137,7 @@ async fn transfer(
     peer: Arc<PeerState>,
     message: Message,
     open: OpenSnapshot,
-    under_way: Arc<()>,
+    progress_guard: Arc<()>,
 ) {
     let began = Instant::now();
     let inflight = Gauge::increment(&peer.counters, |counters| &counters.snapshots_being_sent);
@@ -138,7 +146,7 @@ async fn transfer(
     let sent = post(&shared, &peer, &url, message, open).await;
     peer.record_snapshot_result(sent.is_ok());
     drop(inflight);
-    drop(under_way);
+    drop(progress_guard);
     match sent {
         Ok(SentSnapshot { form, bytes }) => {
             peer.activate();
@@ -188,16 +196,18 @@ async fn post(
     let takes_rows = takes_checksums() && !peer.snapshot_failed();
     // Only Quorate members request checksums.
     let to_quorate = peer.takes_checksums();
-    let wanted = match (takes_rows, to_quorate) {
-        (true, _) => WantedData::Rows,
-        (false, true) => WantedData::ImageForQuorate,
-        (false, false) => WantedData::ImageForEtcd,
+    let wanted = if takes_rows {
+        WantedData::Rows
+    } else if to_quorate {
+        WantedData::ImageForQuorate
+    } else {
+        WantedData::ImageForEtcd
     };
     let ReadAhead {
         form,
         bytes,
-        pieces: queue,
-        bytes_read: read,
+        pieces,
+        bytes_read,
         ended,
     } = ReadAhead::begin(&shared.threads, move || open(wanted)).await?;
     // An etcd member would store the checksum as a part of the image. This is checked again, because the peer may have requested
@@ -214,7 +224,7 @@ async fn post(
     let mut head = encode_message(message);
     let head = head.copy_to_bytes(head.remaining());
     let head_bytes = head.len() as u64;
-    let body = SnapshotBody::new(head, queue, checksummed);
+    let body = SnapshotBody::new(head, pieces, checksummed);
     let mut headers = shared.identity.request_headers();
     headers.insert(
         CONTENT_TYPE,
@@ -247,7 +257,7 @@ async fn post(
         body,
     };
     check_response(shared, &reply, shared.identity.member_id)?;
-    let bytes = head_bytes + read.load(Ordering::Relaxed);
+    let bytes = head_bytes + bytes_read.load(Ordering::Relaxed);
     Ok(SentSnapshot { form, bytes })
 }
 
@@ -269,29 +279,31 @@ impl ReadAhead {
         threads: &ThreadPool,
         open: impl FnOnce() -> io::Result<OpenedSnapshot> + Send + 'static,
     ) -> Result<Self, Error> {
-        let read = Arc::new(AtomicU64::new(0));
-        let count = Arc::clone(&read);
-        let (opened, is_opened) = oneshot::channel();
-        let (pieces, queue) = mpsc::channel(PIECES_AHEAD_MAX);
-        let (end, ended) = oneshot::channel();
+        let bytes_read = Arc::new(AtomicU64::new(0));
+        let thread_bytes_read = Arc::clone(&bytes_read);
+        let (opened_sender, opened) = oneshot::channel();
+        let (piece_sender, pieces) = mpsc::channel(PIECES_AHEAD_MAX);
+        let (end_guard, ended) = oneshot::channel();
         threads.spawn("image", move || {
-            let _end = end;
+            // Dropping this sender closes `ended`.
+            let _end_guard = end_guard;
             // If the caller no longer waits, both the image and the error are dropped.
             match open() {
                 Ok(OpenedSnapshot { form, bytes, body }) => {
-                    if opened.send(Ok((form, bytes))).is_ok() {
-                        read_image(bytes, body, &pieces, &count);
+                    let is_awaited = opened_sender.send(Ok((form, bytes))).is_ok();
+                    if is_awaited {
+                        read_image(bytes, body, &piece_sender, &thread_bytes_read);
                     }
                 }
-                Err(error) => drop(opened.send(Err(error))),
+                Err(error) => drop(opened_sender.send(Err(error))),
             }
         })?;
-        let (form, bytes) = is_opened.await.map_err(|_| Error::Stopped)??;
+        let (form, bytes) = opened.await.map_err(|_| Error::Stopped)??;
         Ok(Self {
             form,
             bytes,
-            pieces: queue,
-            bytes_read: read,
+            pieces,
+            bytes_read,
             ended,
         })
     }
@@ -339,8 +351,12 @@ fn read_image(
 /// bytes, where that is known.
 fn read_piece(image: &mut dyn Read, left: Option<u64>) -> io::Result<Bytes> {
     // One more byte than announced is requested, to check that the image ends there.
-    let wanted = left.and_then(|left| usize::try_from(left + 1).ok());
-    let wanted = wanted.map_or(PIECE_BYTES, |left| left.min(PIECE_BYTES));
+    let wanted = match left {
+        Some(left) => usize::try_from(left + 1)
+            .unwrap_or(usize::MAX)
+            .min(PIECE_BYTES),
+        None => PIECE_BYTES,
+    };
     let mut piece = vec![0; wanted];
     let mut filled = 0;
     while filled < wanted {
@@ -351,13 +367,17 @@ fn read_piece(image: &mut dyn Read, left: Option<u64>) -> io::Result<Bytes> {
             Err(error) => return Err(error),
         }
     }
-    let filled_bytes = filled as u64;
-    let is_wrong = |left| filled_bytes > left || (filled < wanted && filled_bytes < left);
-    if left.is_some_and(is_wrong) {
-        return Err(io::Error::new(
-            io::ErrorKind::InvalidData,
-            "the snapshot size differs from the announced size",
-        ));
+    if let Some(left) = left {
+        let filled_bytes = filled as u64;
+        let has_ended = filled < wanted;
+        let is_too_long = filled_bytes > left;
+        let is_too_short = has_ended && filled_bytes < left;
+        if is_too_long || is_too_short {
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "the snapshot size differs from the announced size",
+            ));
+        }
     }
     piece.truncate(filled);
     Ok(Bytes::from(piece))

@@ -56,9 +56,9 @@ const REJECTION_BYTES_MAX: usize = 4096;
 ///
 /// Cancel safe: the stream is closed.
 pub(crate) async fn run_stream(shared: Arc<Shared>, peer: Arc<PeerState>, kind: StreamKind) {
-    let shortest = shared.config.redial_interval;
-    let longest = (shared.config.election_timeout / 2).max(shortest);
-    let mut pause = shortest;
+    let pause_min = shared.config.redial_interval;
+    let pause_max = (shared.config.election_timeout / 2).max(pause_min);
+    let mut pause = pause_min;
     loop {
         let began = Instant::now();
         let opened = open_stream(&shared, &peer, kind).await;
@@ -71,7 +71,7 @@ pub(crate) async fn run_stream(shared: Arc<Shared>, peer: Arc<PeerState>, kind: 
                 body,
                 checksummed,
             }) => {
-                pause = shortest;
+                pause = pause_min;
                 shared.log_limiter.reset(IGNORED, peer.id.0);
                 peer.activate();
                 tracing::info!(
@@ -79,12 +79,13 @@ pub(crate) async fn run_stream(shared: Arc<Shared>, peer: Arc<PeerState>, kind: 
                     "remote-peer-id" = %peer.id,
                     "established TCP streaming connection with remote peer"
                 );
-                let counted = checksummed.then(|| peer.count_checksummed_stream());
+                let stream_guard = checksummed.then(|| peer.count_checksummed_stream());
                 let error = read_stream(&shared, &peer, kind, body, checksummed).await;
-                if began.elapsed() >= shortest {
+                // A stream that has lasted is opened again at once, and the next pauses grow from a very short one.
+                if began.elapsed() >= pause_min {
                     pause = BROKEN_PAUSE;
                 }
-                drop(counted);
+                drop(stream_guard);
                 drop(sender);
                 tracing::warn!(
                     "stream-reader-type" = kind.name(),
@@ -97,28 +98,31 @@ pub(crate) async fn run_stream(shared: Arc<Shared>, peer: Arc<PeerState>, kind: 
                     peer.deactivate("read", kind.name(), &error);
                 }
             }
-            Err(error) => {
-                let is_foreign = matches!(error, Error::ClusterMismatch);
-                peer.is_foreign.store(is_foreign, Ordering::Relaxed);
-                let why = match error {
-                    Error::IncompatibleVersion => Some("server version incompatibility"),
-                    Error::ClusterMismatch => {
-                        *shared.met_other_cluster.lock() = Some(std::time::Instant::now());
-                        Some("cluster ID mismatch")
-                    }
-                    _ => None,
-                };
-                if let Some(why) = why
-                    && shared.log_limiter.allow(IGNORED, peer.id.0)
-                {
-                    tracing::warn!("remote-peer-id" = %peer.id, error = %error, "{IGNORED} due to {why}");
-                }
-                peer.deactivate("dial", kind.name(), &error);
-            }
+            Err(error) => record_open_failure(&shared, &peer, kind, &error),
         }
         tokio::time::sleep_until(began + pause).await;
-        pause = (pause * 2).min(longest);
+        pause = (pause * 2).min(pause_max);
     }
+}
+
+/// Marks the peer as inactive after a stream could not be opened. Warns if its version or its cluster was the reason.
+fn record_open_failure(shared: &Shared, peer: &PeerState, kind: StreamKind, error: &Error) {
+    let is_foreign = matches!(error, Error::ClusterMismatch);
+    peer.is_foreign.store(is_foreign, Ordering::Relaxed);
+    if is_foreign {
+        *shared.met_other_cluster.lock() = Some(std::time::Instant::now());
+    }
+    let reason = match error {
+        Error::IncompatibleVersion => Some("server version incompatibility"),
+        Error::ClusterMismatch => Some("cluster ID mismatch"),
+        _ => None,
+    };
+    if let Some(reason) = reason
+        && shared.log_limiter.allow(IGNORED, peer.id.0)
+    {
+        tracing::warn!("remote-peer-id" = %peer.id, error = %error, "{IGNORED} due to {reason}");
+    }
+    peer.deactivate("dial", kind.name(), error);
 }
 
 /// Open stream from a peer.
@@ -179,9 +183,10 @@ async fn request_stream(
         .await?;
     let (parts, body) = answer.into_parts();
     // A peer without a version header has no streams, whatever the status is.
-    let version = version_in(&parts.headers, SERVER_VERSION);
-    let version = version.filter(|version| *version >= STREAM_VERSION_MIN);
-    let version = version.ok_or(Error::IncompatibleVersion)?;
+    let version = match version_in(&parts.headers, SERVER_VERSION) {
+        Some(version) if version >= STREAM_VERSION_MIN => version,
+        _ => return Err(Error::IncompatibleVersion),
+    };
     let names_other_cluster = parts
         .headers
         .get(CLUSTER_ID)
@@ -242,15 +247,14 @@ async fn read_stream(
 ) -> Error {
     let mut decoder = Decoder::new(kind, shared.identity.member_id, peer.id);
     let mut batch_decoder = ChecksummedDecoder::default();
-    let mut progress = StallDetector::new(shared.config.election_timeout);
+    let mut stall_detector = StallDetector::new(shared.config.election_timeout);
     let mut heartbeats = HeartbeatMonitor::default();
+    let mut is_inside_message = false;
     loop {
         let silence_max = heartbeats.silence_max(shared.config.read_timeout, peer.is_quorate());
         let frame = match next_frame(shared, peer, kind, &mut body, silence_max).await {
             Ok(frame) => frame,
-            Err(Error::Closed)
-                if !(decoder.is_between_messages() && batch_decoder.is_between_batches()) =>
-            {
+            Err(Error::Closed) if is_inside_message => {
                 return Error::Malformed("the stream ends inside a message");
             }
             Err(error) => return error,
@@ -271,8 +275,8 @@ async fn read_stream(
         if let Err(error) = decoded {
             return error;
         }
-        let is_under_way = !(decoder.is_between_messages() && batch_decoder.is_between_batches());
-        if progress.detect_stall(frame_bytes, is_under_way) {
+        is_inside_message = !decoder.is_between_messages() || !batch_decoder.is_between_batches();
+        if stall_detector.detect_stall(frame_bytes, is_inside_message) {
             return Error::TimedOut("a message is incomplete");
         }
     }
@@ -282,42 +286,64 @@ async fn read_stream(
 /// part of this message. A leader sends only few bytes to a follower that does not respond, so the stream would stay stuck for
 /// minutes.
 struct StallDetector {
-    time_max: Duration,
-    last: Instant,
-    /// Start of the current interval, and the number of bytes and reads since then; `None` if no message is incomplete.
-    under_way: Option<(Instant, usize, u32)>,
+    window_time: Duration,
+    last_read: Instant,
+    /// Progress of the incomplete message; `None` if there is none.
+    window: Option<ProgressWindow>,
+}
+
+/// Bytes and reads of a stream since a point in time.
+struct ProgressWindow {
+    since: Instant,
+    bytes: usize,
+    reads: u32,
+}
+
+impl ProgressWindow {
+    fn new(since: Instant) -> Self {
+        Self {
+            since,
+            bytes: 0,
+            reads: 0,
+        }
+    }
 }
 
 impl StallDetector {
-    fn new(time_max: Duration) -> Self {
+    fn new(window_time: Duration) -> Self {
         Self {
-            time_max,
-            last: Instant::now(),
-            under_way: None,
+            window_time,
+            last_read: Instant::now(),
+            window: None,
         }
     }
 
-    /// Records a read of `bytes` bytes, and returns true if the stream is stalled. `is_under_way` is true if a message
+    /// Records a read of `bytes` bytes, and returns true if the stream is stalled. `is_inside_message` is true if a message
     /// is still incomplete after this read.
-    fn detect_stall(&mut self, bytes: usize, is_under_way: bool) -> bool {
+    fn detect_stall(&mut self, bytes: usize, is_inside_message: bool) -> bool {
         let now = Instant::now();
         // Heartbeats leave no gap this long. So one of the two members was paused, and the stream has not stalled.
-        let was_pause =
-            now - std::mem::replace(&mut self.last, now) > CONNECTION_TIMEOUT_DEFAULT / 2;
-        let before = self.under_way.filter(|_| is_under_way && !was_pause);
-        let Some((since, came, pieces)) = before else {
-            self.under_way = is_under_way.then_some((now, 0, 0));
+        let was_paused = now - self.last_read > CONNECTION_TIMEOUT_DEFAULT / 2;
+        self.last_read = now;
+        if !is_inside_message {
+            self.window = None;
             return false;
+        }
+        let window = match &mut self.window {
+            Some(window) if !was_paused => window,
+            _ => {
+                self.window = Some(ProgressWindow::new(now));
+                return false;
+            }
         };
-        let came = came + bytes;
-        let pieces = pieces + 1;
-        let is_over = now - since >= self.time_max;
-        self.under_way = Some(if is_over {
-            (now, 0, 0)
-        } else {
-            (since, came, pieces)
-        });
-        is_over && came < PROGRESS_BYTES_MIN && pieces >= PROGRESS_CHUNKS_MIN
+        window.bytes += bytes;
+        window.reads += 1;
+        if now - window.since < self.window_time {
+            return false;
+        }
+        let is_stalled = window.bytes < PROGRESS_BYTES_MIN && window.reads >= PROGRESS_CHUNKS_MIN;
+        *window = ProgressWindow::new(now);
+        is_stalled
     }
 }
 
@@ -365,19 +391,20 @@ async fn next_frame(
     body: &mut Incoming,
     silence_max: Duration,
 ) -> Result<Bytes, Error> {
-    let mut coming = pin!(next_data(body));
-    if let Some(came) = timeout(silence_max, &mut coming).await {
-        return came;
+    let mut next = pin!(next_data(body));
+    if let Some(result) = timeout(silence_max, &mut next).await {
+        return result;
     }
-    let silent = || Error::TimedOut("the stream is silent");
-    peer.deactivate("read", kind.name(), &silent());
+    let silence_error = || Error::TimedOut("the stream is silent");
+    peer.deactivate("read", kind.name(), &silence_error());
     tokio::select! {
         biased;
-        came = &mut coming => return came,
+        result = &mut next => return result,
         () = wait_for_probe_response(shared, peer) => {}
     }
-    let came = timeout(RESUME_TIMEOUT, coming).await;
-    came.unwrap_or_else(|| Err(silent()))
+    // The peer runs. If it has just resumed from a pause, its overdue data arrives now.
+    let result = timeout(RESUME_TIMEOUT, next).await;
+    result.unwrap_or_else(|| Err(silence_error()))
 }
 
 /// Waits for the next bytes of a stream. Fails with `Error::Closed` at its end.

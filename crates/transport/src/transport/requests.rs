@@ -216,12 +216,10 @@ impl Transport {
     ) -> Result<Option<MemberId>, Error> {
         let shared = Arc::clone(&self.shared);
         let request = async move {
-            Ok(
-                match responds_like_a_member(&shared, &urls, timeout).await {
-                    true => member_at(&shared, &urls, &members, timeout).await,
-                    false => None,
-                },
-            )
+            if !responds_like_a_member(&shared, &urls, timeout).await {
+                return Ok(None);
+            }
+            Ok(member_at(&shared, &urls, &members, timeout).await)
         };
         run_on_runtime(&self.shared.handle, request).await
     }
@@ -286,7 +284,13 @@ impl Transport {
     ) -> Result<Bytes, Error> {
         let shared = Arc::clone(&self.shared);
         let peer = shared.peers.read().get(&id).map(|peer| peer.state.clone());
-        let remote = || shared.remotes.read().get(&id).map(|r| r.state.clone());
+        let remote = || {
+            shared
+                .remotes
+                .read()
+                .get(&id)
+                .map(|remote| remote.state.clone())
+        };
         let state = peer.or_else(remote).ok_or(RejectReason::MemberNotFound)?;
         let request = async move { exchange_with_any(&shared, &state, topic, body, timeout).await };
         run_on_runtime(&self.shared.handle, request).await
@@ -298,8 +302,8 @@ fn quorate_peer_at(shared: &Shared, urls: &[String]) -> Option<Arc<Peer>> {
     let peers = shared.peers.read();
     let mut quorate_peers = peers.values().filter(|peer| peer.state.is_quorate());
     let has_url = |peer: &&Arc<Peer>| {
-        let known = peer.state.picker.all();
-        known.iter().any(|known| urls.contains(&known.to_string()))
+        let peer_urls = peer.state.picker.all();
+        peer_urls.iter().any(|url| urls.contains(&url.to_string()))
     };
     quorate_peers.find(has_url).cloned()
 }

@@ -27,20 +27,20 @@ impl BackgroundWork {
         mut state: T,
         work: impl FnOnce(&mut T) -> R + Send + 'static,
     ) -> Result<(T, R), Status> {
-        let done = self.run(move || {
+        let timed_work = move || {
             let begun = Instant::now();
-            let done = work(&mut state);
-            (state, done, begun.elapsed())
-        });
-        let (what, done, worked) = done.await?;
-        let pause = throttle.delay_after(worked);
+            let result = work(&mut state);
+            (state, result, begun.elapsed())
+        };
+        let (state, result, work_time) = self.run(timed_work).await?;
+        let pause = throttle.delay_after(work_time);
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;
         }
-        Ok((what, done))
+        Ok((state, result))
     }
 
-    /// Runs work in its turn. Work is skipped if its caller goes away before that.
+    /// Runs `work` on the pool after the previous step has ended. Skips it if the caller is dropped before that.
     async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

@@ -173,20 +173,20 @@ impl BlockingPool {
         mut read: impl Fn(ReadLimit) -> Result<T, Error> + Send + 'static,
     ) -> Result<Option<(T, MemoryPermit)>, Status> {
         let kib_max = kib_max.min(RESPONSE_KIB_MAX);
-        let first = ATTEMPTS_KIB.into_iter().take_while(|kib| *kib < kib_max);
-        for budget_kib in first.chain([kib_max]) {
+        let smaller_budgets = ATTEMPTS_KIB.into_iter().take_while(|kib| *kib < kib_max);
+        for budget_kib in smaller_budgets.chain([kib_max]) {
             let permit = self.usage.reserve(budget_kib).await?;
             let limit = ReadLimit {
                 bytes_max: budget_kib as usize * 1024,
                 ..LARGE_READ
             };
-            let made = self
-                .read_in_turn(move || (read(limit), read, permit))
-                .await?;
-            let (result, room);
-            (result, read, room) = made;
+            // The job owns the permit, so the memory stays reserved even if the caller is dropped. It hands `read` back
+            // for the next attempt.
+            let attempt = move || (read(limit), read, permit);
+            let (result, returned_read, permit) = self.read_in_turn(attempt).await?;
+            read = returned_read;
             match result {
-                Ok(result) => return Ok(Some((result, room))),
+                Ok(result) => return Ok(Some((result, permit))),
                 Err(Error::TooLarge) => {}
                 Err(error) => return Err(error.into()),
             }
@@ -202,8 +202,10 @@ impl BlockingPool {
         work: impl FnOnce() -> (T, Result<Option<Message>, Error>) + Send + 'static,
     ) -> Result<(T, Option<Message>), Status> {
         let permit = self.usage.reserve(kib(bytes)).await?;
-        let ((rest, piece), room) = self.read_in_turn(move || (work(), permit)).await?;
-        Ok((rest, piece?.map(|chunk| chunk.with_permit(room))))
+        // The job owns the permit, so the memory stays reserved even if the caller is dropped.
+        let ((state, chunk), permit) = self.read_in_turn(move || (work(), permit)).await?;
+        let chunk = chunk?.map(|chunk| chunk.with_permit(permit));
+        Ok((state, chunk))
     }
 }
 

@@ -147,8 +147,10 @@ pub(crate) fn range(header: &Header, result: &RangeResult) -> Message {
 
 /// Encodes a `RangeStreamResponse`. `last` has the header, `more` and the count, which only the last chunk carries.
 pub(crate) fn range_chunk(last: Option<(&Header, bool, i64)>, kvs: &[Bytes]) -> Message {
-    let (header, more, count) =
-        last.map_or((None, false, 0), |(h, more, count)| (Some(h), more, count));
+    let (header, more, count) = match last {
+        Some((header, more, count)) => (Some(header), more, count),
+        None => (None, false, 0),
+    };
     let parts = RangeParts {
         header,
         kvs,
@@ -235,7 +237,8 @@ impl Lengths {
 
     /// Returns the length of a `ResponseOp` and stores the length of the response in it.
     fn op(&mut self, op: &OpResult) -> usize {
-        let at = self.lengths.len();
+        // The slot is reserved first, because a response is written before those nested in it.
+        let slot = self.lengths.len();
         self.lengths.push(0);
         let body = match op {
             OpResult::Empty => return 0,
@@ -253,7 +256,7 @@ impl Lengths {
                 responses,
             } => self.txn(&Header::default(), *succeeded, responses),
         };
-        self.lengths[at] = body;
+        self.lengths[slot] = body;
         field_len(body)
     }
 }
@@ -279,12 +282,11 @@ fn write_txn_body(
     write_number(out, tag::TXN_SUCCEEDED, u64::from(succeeded));
     for op in responses {
         let body = lengths.next_len();
-        let is_empty = matches!(op, OpResult::Empty);
-        write_len(
-            out,
-            tag::TXN_RESPONSES,
-            if is_empty { 0 } else { field_len(body) },
-        );
+        let op_len = match op {
+            OpResult::Empty => 0,
+            _ => field_len(body),
+        };
+        write_len(out, tag::TXN_RESPONSES, op_len);
         match op {
             OpResult::Empty => {}
             OpResult::Range(range) => {
@@ -334,8 +336,10 @@ pub(crate) fn txn(header: &Header, result: &TxnResult) -> Message {
     let len = lengths.txn(header, result.succeeded, &result.responses);
     let mut kv_lengths = Vec::new();
     add_kv_lengths(&result.responses, &mut kv_lengths);
-    let fixed = len.min(FIXED_BYTES * (1 + lengths.lengths.len()));
-    let mut out = MessageBuilder::with_shared(len, fixed, kv_lengths.into_iter());
+    // The transaction and each nested response need room for their fields other than key-values.
+    let message_count = 1 + lengths.lengths.len();
+    let fixed_bytes = len.min(FIXED_BYTES * message_count);
+    let mut out = MessageBuilder::with_shared(len, fixed_bytes, kv_lengths.into_iter());
     out.begin(len);
     write_txn_body(
         &mut out,
@@ -356,15 +360,19 @@ fn encode_header(header: &Header) -> Vec<u8> {
 
 /// Returns the encoded length of a watch response without its header and events.
 fn watch_fields_len(response: &WatchResponse) -> usize {
-    let reason = response.cancel_reason.len();
+    let reason_field_len = match response.cancel_reason.len() {
+        0 => 0,
+        len => field_len(len),
+    };
     number_len(unsigned(response.watch_id))
         + number_len(u64::from(response.created))
         + number_len(u64::from(response.canceled))
         + number_len(unsigned(response.compact_revision))
-        + if reason == 0 { 0 } else { field_len(reason) }
+        + reason_field_len
         + number_len(u64::from(response.fragment))
 }
 
+/// Writes the fields of a watch response other than its header and events.
 fn write_watch_fields(out: &mut MessageBuilder, response: &WatchResponse) {
     write_number(out, tag::WATCH_ID, unsigned(response.watch_id));
     write_number(out, tag::WATCH_CREATED, u64::from(response.created));
@@ -392,19 +400,17 @@ pub(crate) fn watch_begin(header: Header, watch_id: i64, events_bytes: usize) ->
 
 /// Encodes the responses of a watch stream, one message after the other. All get `header`, each with its own revision.
 pub(crate) fn watch(header: Header, responses: &[WatchResponse]) -> Message {
-    let copied: usize = responses
-        .iter()
-        .map(|r| {
-            FIXED_BYTES + r.cancel_reason.len() + MessageBuilder::copied_len(r.events.bytes().len())
-        })
-        .sum();
-    let mut out = MessageBuilder::with_capacity(copied);
-    // Responses that are sent together mostly have the same revision.
-    for same in responses.chunk_by(|a, b| a.revision == b.revision) {
-        let header = header.at(same[0].revision);
+    let capacity_of = |response: &WatchResponse| {
+        let copied_event_bytes = MessageBuilder::copied_len(response.events.bytes().len());
+        FIXED_BYTES + response.cancel_reason.len() + copied_event_bytes
+    };
+    let mut out = MessageBuilder::with_capacity(responses.iter().map(capacity_of).sum());
+    // Responses that are sent together mostly have the same revision, so they can share one encoded header.
+    for group in responses.chunk_by(|a, b| a.revision == b.revision) {
+        let header = header.at(group[0].revision);
         let header_bytes = field_len(header_len(&header));
-        let encoded_header = (same.len() > 1).then(|| encode_header(&header));
-        for response in same {
+        let encoded_header = (group.len() > 1).then(|| encode_header(&header));
+        for response in group {
             // Encoded events include their tags and lengths.
             let events = response.events.bytes();
             out.begin(header_bytes + watch_fields_len(response) + events.len());

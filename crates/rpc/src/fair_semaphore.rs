@@ -150,15 +150,18 @@ impl FairSemaphore {
         self.grant_free_permits(state, now);
     }
 
+    /// Hands free permits to waiters, until either runs out.
     fn grant_free_permits(self: &Arc<Self>, state: &mut State, now: Instant) {
         while state.in_use < state.permits {
             let Some(waiter) = state.pop(now) else {
+                // Nobody waits, so the fairness state starts afresh.
                 state.turns = None;
                 state.has_caller_left = false;
                 return;
             };
             match waiter.grant.send(self.permit(waiter.connection, now)) {
                 Ok(()) => state.in_use += 1,
+                // The receiver is gone. Disarm the permit, whose drop would lock the state again.
                 Err(mut unused) => unused.semaphore = None,
             }
         }
@@ -173,10 +176,10 @@ impl State {
         now: Instant,
     ) -> (Ticket, oneshot::Receiver<FairPermit>) {
         let (grant, granted) = oneshot::channel();
-        let half = origin.timeout(now).map(|timeout| timeout / 2);
+        let half_timeout = origin.timeout(now).map(|timeout| timeout / 2);
         let waiter = Waiter {
             connection: origin.connection,
-            late_from: half.and_then(|half| now.checked_add(half)),
+            late_from: half_timeout.and_then(|half| now.checked_add(half)),
             grant,
         };
         self.last_ticket += 1;
@@ -185,6 +188,7 @@ impl State {
         let turns = self.turns.get_or_insert_default();
         turns.activate(origin.connection).push_back(ticket);
         if ticket.is_multiple_of(SWEEP_TICKETS) {
+            // Callers that have left are still in the queues of their connections.
             turns.sweep(|tickets| {
                 tickets.retain(|ticket| self.waiters.contains_key(ticket));
                 !tickets.is_empty()
@@ -193,15 +197,18 @@ impl State {
         (ticket, granted)
     }
 
-    /// Removes the waiter that gets the next permit.
+    /// Removes the waiter that gets the next permit: the next in turn, or the newest if all waiters are late. While callers
+    /// leave, every second permit goes to the newest.
     fn pop(&mut self, now: Instant) -> Option<Waiter> {
-        self.was_newest_preferred = self.has_caller_left && !self.was_newest_preferred;
-        if self.was_newest_preferred {
+        let prefers_newest = self.has_caller_left && !self.was_newest_preferred;
+        self.was_newest_preferred = prefers_newest;
+        if prefers_newest {
             self.has_caller_left = false;
         } else if let Some(waiter) = self.pop_in_turn(now) {
             return Some(waiter);
         }
-        self.waiters.pop_last().map(|(_, newest)| newest)
+        let (_ticket, newest) = self.waiters.pop_last()?;
+        Some(newest)
     }
 
     /// Removes the first waiter that is not late, of the connection whose turn it is.
@@ -215,8 +222,12 @@ impl State {
             if tickets.is_empty() {
                 turns.deactivate(connection);
             }
-            let is_in_time = |waiter: &Waiter| waiter.late_from.is_none_or(|late| now < late);
-            if self.waiters.get(&ticket).is_some_and(is_in_time) {
+            let Some(waiter) = self.waiters.get(&ticket) else {
+                // The call has left, or already has a permit.
+                continue;
+            };
+            let is_late = waiter.late_from.is_some_and(|late_from| now >= late_from);
+            if !is_late {
                 // The turn ends now, so that the next free permit goes to another connection.
                 turns.charge(connection, 1);
                 return self.waiters.remove(&ticket);
@@ -235,9 +246,11 @@ impl Drop for FairPermit {
 }
 
 impl Drop for LeaveOnDrop<'_> {
+    /// Counts the call as not served if it has waited for a while, and logs a rate-limited warning.
     fn drop(&mut self) {
         let mut state = self.semaphore.state.lock();
-        if state.waiters.remove(&self.ticket).is_none() {
+        let was_waiting = state.waiters.remove(&self.ticket).is_some();
+        if !was_waiting {
             return;
         }
         let now = Instant::now();
@@ -247,10 +260,10 @@ impl Drop for LeaveOnDrop<'_> {
         state.has_caller_left = true;
         self.semaphore.unserved.add(1);
         let total = self.semaphore.unserved.get();
-        if state
+        let has_warned_recently = state
             .last_warning
-            .is_some_and(|last| now - last < WARNING_INTERVAL)
-        {
+            .is_some_and(|last| now - last < WARNING_INTERVAL);
+        if has_warned_recently {
             return;
         }
         state.last_warning = Some(now);

@@ -18,7 +18,8 @@ use tokio::sync::oneshot;
 use crate::fair_semaphore::FairSemaphore;
 
 /// Smallest and largest number of threads. The allocator keeps several MiB for each.
-const THREADS: (usize, usize) = (4, 16);
+const THREADS_MIN: usize = 4;
+const THREADS_MAX: usize = 16;
 
 /// One connection may use the threads, divided by this number.
 const CONNECTION_DIVISOR: usize = 4;
@@ -43,7 +44,8 @@ pub(crate) struct FileThreads {
 impl FileThreads {
     /// Allows one thread for each MiB of the event log's budget, which is a share of the memory limit.
     pub(crate) fn new(registry: &Registry, event_log_bytes: usize) -> Arc<Self> {
-        let count = (event_log_bytes >> 20).clamp(THREADS.0, THREADS.1);
+        let event_log_mib = event_log_bytes >> 20;
+        let count = event_log_mib.clamp(THREADS_MIN, THREADS_MAX);
         Arc::new(Self {
             pool: ThreadPool::new(PoolOptions {
                 name: "file-read",
@@ -98,8 +100,9 @@ impl FileReads {
         self.push(origin, None, |_| read())
     }
 
-    /// Does the same for a read that makes a response. It gets the result of `room` at the start of its job, so a waiting read
-    /// needs no reservation. The running jobs can exceed the room by what each reads in [`JOB_TIME`], and one response.
+    /// Queues a read that creates a response, as [`Self::run`] does. `read` gets the result of `room` at the start of its job,
+    /// so a waiting read needs no reservation. The running jobs can exceed the room by what each reads in [`JOB_TIME`], and
+    /// one response.
     pub(crate) fn respond<T: Send + 'static, F: FnOnce(Room) -> T + Send + 'static>(
         self: &Rc<Self>,
         origin: CallOrigin,
@@ -109,6 +112,8 @@ impl FileReads {
         self.push(origin, Some(room), read)
     }
 
+    /// Adds `read` to the queue of its connection, and returns the future of its result. The queue keeps the first `room`
+    /// that it gets.
     fn push<T: Send + 'static, F: FnOnce(Room) -> T + Send + 'static>(
         self: &Rc<Self>,
         origin: CallOrigin,
@@ -117,17 +122,23 @@ impl FileReads {
     ) -> impl Future<Output = Result<T, Status>> + use<T, F> {
         let (sender, receiver) = oneshot::channel();
         let read: Read = Box::new(move |room| {
-            let result = (!sender.is_closed()).then(|| read(room));
-            Box::new(move || drop(result.map(|result| sender.send(result))))
+            if sender.is_closed() {
+                // The caller has left, so there is nothing to read or to hand over.
+                return Box::new(move || drop(sender));
+            }
+            let result = read(room);
+            Box::new(move || drop(sender.send(result)))
         });
         self.with_queue(origin, |queue| {
             queue.reads.push_back(read);
-            queue.room = queue.room.take().or(room);
+            if queue.room.is_none() {
+                queue.room = room;
+            }
         });
         async { receiver.await.map_err(|_| Status::STOPPED) }
     }
 
-    /// Changes the queue of a connection, and then starts a job if it needs one.
+    /// Changes the queue of a connection. Then starts a job if the queue needs one, or removes the queue if it is idle.
     fn with_queue<T>(
         self: &Rc<Self>,
         mut origin: CallOrigin,
@@ -137,10 +148,11 @@ impl FileReads {
         let queue = connections.entry(origin.connection).or_default();
         let result = change(queue);
         let jobs_max = self.threads.count / CONNECTION_DIVISOR;
-        if !queue.reads.is_empty() && !queue.has_new_job && queue.jobs < jobs_max {
+        let needs_job = !queue.reads.is_empty() && !queue.has_new_job;
+        if needs_job && queue.jobs < jobs_max {
             queue.jobs += 1;
             queue.has_new_job = true;
-            // The job serves several calls.
+            // The job serves several calls, so the deadline of this one does not apply.
             origin.deadline = None;
             tokio::task::spawn_local(self.clone().run_job(origin));
         } else if queue.jobs == 0 {
@@ -149,38 +161,51 @@ impl FileReads {
         result
     }
 
+    /// Waits for a thread, runs a batch of the connection's reads on it, and hands their results over. Reads that do not
+    /// start within [`JOB_TIME`] return to the front of the queue.
     async fn run_job(self: Rc<Self>, origin: CallOrigin) {
         let _permit = self.threads.permits.acquire(origin).await;
-        let (mut reads, room) = self.with_queue(origin, |queue| {
-            queue.has_new_job = false;
-            let room = queue.room.as_ref().map_or(Room::Enough, |room| room());
-            let count = queue.reads.len().min(match room {
-                Room::OneTinyResponse => 1,
-                Room::Enough | Room::None => JOB_READS_MAX,
-            });
-            (VecDeque::from_iter(queue.reads.drain(..count)), room)
-        });
+        let (mut reads, room) = self.with_queue(origin, Queue::take_batch);
         let job = self.threads.pool.run(move || {
             let begun = Instant::now();
-            let mut done = Vec::new();
+            let mut hand_overs = Vec::new();
             while let Some(read) = reads.pop_front() {
-                done.push(read(room));
+                hand_overs.push(read(room));
                 if begun.elapsed() >= JOB_TIME {
                     break;
                 }
             }
-            (done, reads)
+            (hand_overs, reads)
         });
-        let (done, left) = job.await.unwrap_or_default();
-        done.into_iter().for_each(|hand_over| hand_over());
+        let (hand_overs, unstarted_reads) = job.await.unwrap_or_default();
+        for hand_over in hand_overs {
+            hand_over();
+        }
         // The callers count their responses before the permit lets another job check the room.
         tokio::task::yield_now().await;
         self.with_queue(origin, |queue| {
             queue.jobs -= 1;
-            left.into_iter()
-                .rev()
-                .for_each(|read| queue.reads.push_front(read));
+            for read in unstarted_reads.into_iter().rev() {
+                queue.reads.push_front(read);
+            }
         });
+    }
+}
+
+impl Queue {
+    /// Takes the reads for a new job. Also returns the room that the connection has for their responses.
+    fn take_batch(&mut self) -> (VecDeque<Read>, Room) {
+        self.has_new_job = false;
+        let room = match &self.room {
+            Some(current_room) => current_room(),
+            None => Room::Enough,
+        };
+        let reads_max = match room {
+            Room::OneTinyResponse => 1,
+            Room::Enough | Room::None => JOB_READS_MAX,
+        };
+        let count = self.reads.len().min(reads_max);
+        (self.reads.drain(..count).collect(), room)
     }
 }
 

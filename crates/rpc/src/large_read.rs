@@ -72,25 +72,30 @@ impl LargeRead {
         pin: impl Fn(ReadLimit) -> Result<PinnedRead, Error> + Send + Sync + 'static,
     ) -> Result<Self, Status> {
         let pin = Arc::new(pin);
-        let mut read = Self::begin(pool, pin.clone(), permit).await?;
-        let sort_bytes = read.read.sort_bytes();
+        let mut large_read = Self::begin(pool, pin.clone(), permit).await?;
+        let sort_bytes = large_read.read.sort_bytes();
         if sort_bytes > PIECE_BYTES {
-            // A read that waits for memory must keep neither memory nor a revision from others.
-            drop(read);
-            let kib = kib(RESERVED_BYTES.saturating_add(sort_bytes));
-            if kib > RESPONSE_KIB_MAX {
+            // Start again with more memory. While it waits, the read must hold neither its permit nor its revision.
+            drop(large_read);
+            let needed_kib = kib(RESERVED_BYTES.saturating_add(sort_bytes));
+            if needed_kib > RESPONSE_KIB_MAX {
                 return Err(Status::ANSWER_TOO_LARGE);
             }
-            read = Self::begin(pool, pin, pool.usage.reserve(kib).await?).await?;
+            let larger_permit = pool.usage.reserve(needed_kib).await?;
+            large_read = Self::begin(pool, pin, larger_permit).await?;
         }
-        while !read.cursors.is_empty() {
-            read = pool.step(move || read.step().map(|()| read)).await?;
-            let bytes: usize = read.ranges.iter().map(|range| range.kvs_len).sum();
-            if bytes > MESSAGE_MAX_BYTES {
+        while !large_read.cursors.is_empty() {
+            let step = move || {
+                large_read.step()?;
+                Ok(large_read)
+            };
+            large_read = pool.step(step).await?;
+            let measured_bytes: usize = large_read.ranges.iter().map(|range| range.kvs_len).sum();
+            if measured_bytes > MESSAGE_MAX_BYTES {
                 return Err(Status::ANSWER_TOO_LARGE);
             }
         }
-        Ok(read)
+        Ok(large_read)
     }
 
     /// Pins the revision by calling `pin`. Measures nothing yet.
@@ -102,7 +107,7 @@ impl LargeRead {
         let kept_bytes_max = RESERVED_BYTES + pool.usage.budget().spare_bytes();
         let pin_and_check = move || {
             let read = pin(LARGE_READ)?;
-            // Values that cannot be kept would be read twice.
+            // Detect early that the values will not fit into memory. Otherwise they would be read twice.
             let is_too_large = match &read.cursors()[..] {
                 [only] => only.is_larger_than(kept_bytes_max)?,
                 _ => false,
@@ -184,10 +189,10 @@ impl LargeRead {
 
     /// Returns the result of each range, and moves into it the key-values that are in memory, if any.
     fn take_results(&mut self) -> Vec<RangeResult> {
-        let mut kept = self.kept.take().into_iter().flatten();
+        let mut kvs_by_range = self.kept.take().unwrap_or_default().into_iter();
         let result = |range: &MeasuredRange| RangeResult {
             revision: self.read.revision(),
-            kvs: kept.next().unwrap_or_default(),
+            kvs: kvs_by_range.next().unwrap_or_default(),
             more: range.more,
             count: range.count,
         };
@@ -198,42 +203,47 @@ impl LargeRead {
     fn step(&mut self) -> Result<(), Error> {
         let begun = Instant::now();
         while begun.elapsed() < STEP_TIME {
-            let at = self.ranges.len() - self.cursors.len();
+            // The first cursor belongs to the first range that is not finished.
+            let range_index = self.ranges.len() - self.cursors.len();
             let Some(cursor) = self.cursors.front_mut() else {
                 break;
             };
-            if let Some(end) = cursor.summary() {
-                self.ranges[at].more = end.more;
-                self.ranges[at].count = end.count;
+            if let Some(summary) = cursor.summary() {
+                // Only a cursor at the end of its range has a summary.
+                self.ranges[range_index].more = summary.more;
+                self.ranges[range_index].count = summary.count;
                 self.cursors.pop_front();
             } else if self.kept.is_some() {
                 let kvs = cursor.next_kvs(PIECE_BYTES)?;
-                self.add(at, kvs.iter().map(Bytes::len));
-                self.keep(at, kvs);
+                self.add(range_index, kvs.iter().map(Bytes::len));
+                self.keep(range_index, kvs);
             } else {
                 let lens = cursor.next_lens()?;
-                self.add(at, lens.into_iter());
+                self.add(range_index, lens.into_iter());
             }
         }
         Ok(())
     }
 
-    /// Adds key-values of these lengths to the measured size of the range with index `at`.
-    fn add(&mut self, at: usize, lens: impl ExactSizeIterator<Item = usize>) {
+    /// Adds key-values of these lengths to the measured size of a range.
+    fn add(&mut self, range_index: usize, lens: impl ExactSizeIterator<Item = usize>) {
         self.kv_count += lens.len();
-        lens.for_each(|len| self.ranges[at].add_kv(len));
+        for len in lens {
+            self.ranges[range_index].add_kv(len);
+        }
     }
 
-    /// Keeps key-values of the range with index `at` in memory. Drops all kept ones if there is no spare memory.
-    fn keep(&mut self, at: usize, kvs: Vec<Bytes>) {
+    /// Keeps key-values of a range in memory. Drops all kept ones if there is no spare memory.
+    fn keep(&mut self, range_index: usize, kvs: Vec<Bytes>) {
         self.kept_bytes += memory_bytes(&kvs);
-        let spare_bytes = self.kept_bytes.saturating_sub(RESERVED_BYTES);
-        match &mut self.kept {
-            Some(kept) if self.permit.try_grow_spare(spare_bytes) => kept[at].extend(kvs),
-            _ => {
-                self.kept = None;
-                self.permit.release_spare();
-            }
+        let spare_bytes_needed = self.kept_bytes.saturating_sub(RESERVED_BYTES);
+        if let Some(kept) = &mut self.kept
+            && self.permit.try_grow_spare(spare_bytes_needed)
+        {
+            kept[range_index].extend(kvs);
+        } else {
+            self.kept = None;
+            self.permit.release_spare();
         }
     }
 }

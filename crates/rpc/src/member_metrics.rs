@@ -30,6 +30,7 @@ pub(crate) fn is_3_8_or_later(server_version: &str) -> bool {
     !server_version.starts_with("3.7.")
 }
 
+/// Writes the member's Raft role, and the counters of proposals, read indexes and learner promotions.
 fn write_raft(handles: &Handles, text: &mut TextEncoder) {
     let view = &handles.view;
     let metrics = view.metrics();
@@ -84,20 +85,20 @@ fn write_raft(handles: &Handles, text: &mut TextEncoder) {
 /// Writes the member's id, the server and cluster versions, the known members and the alarms.
 fn write_identity(handles: &Handles, server_version: &str, text: &mut TextEncoder) {
     let view = &handles.view;
-    let own = view.member_id().to_string();
+    let own_id = view.member_id().to_string();
     text.etcd_metric("etcd_server_id")
-        .labelled_sample(&[&own], 1);
+        .labelled_sample(&[&own_id], 1);
     text.etcd_metric("etcd_server_version")
         .labelled_sample(&[server_version], 1);
     let version = view.cluster_version();
-    if let Some((minor, _)) = version.rsplit_once('.') {
+    if let Some((major_minor, _patch)) = version.rsplit_once('.') {
         text.etcd_metric("etcd_cluster_version")
-            .labelled_sample(&[minor], 1);
+            .labelled_sample(&[major_minor], 1);
     }
     let hex = |id: u64| format!("{id:x}");
     text.etcd_metric("etcd_network_known_peers");
     for member in &*view.members() {
-        text.labelled_sample(&[&own, &hex(member.id)], 1);
+        text.labelled_sample(&[&own_id, &hex(member.id)], 1);
     }
     text.etcd_metric("etcd_debugging_server_alarms");
     // Like etcd, a member keeps showing alarms that have ended since it started, with the value 0.

@@ -127,23 +127,24 @@ impl Mailboxes {
     /// Returns the highest number of requests that waited for the raft loop since the last call: the sum of the
     /// threads' own maxima.
     pub fn take_waiters_peak(&self) -> usize {
-        let most = self.inboxes.iter().map(|m| &m.waiters_peak);
-        most.map(|most| most.swap(0, Ordering::Relaxed)).sum()
+        let peaks = self.inboxes.iter().map(|inbox| &inbox.waiters_peak);
+        peaks.map(|peak| peak.swap(0, Ordering::Relaxed)).sum()
     }
 }
 
 impl ReplySink for Mailboxes {
+    /// Sorts the results by the thread in their token, and puts them into its inbox.
     fn deliver(&mut self, replies: Vec<(Token, SubmitResult)>) {
-        if let [mailbox] = &*self.inboxes {
-            return mailbox.put(replies);
+        if let [only_mailbox] = &*self.inboxes {
+            return only_mailbox.put(replies);
         }
-        let mut sorted: Vec<Vec<_>> = self.inboxes.iter().map(|_| Vec::new()).collect();
-        for reply in replies {
-            if let Some(mailbox) = sorted.get_mut(thread_of(reply.0)) {
-                mailbox.push(reply);
+        let mut replies_by_thread: Vec<Vec<_>> = self.inboxes.iter().map(|_| Vec::new()).collect();
+        for (token, result) in replies {
+            if let Some(thread_replies) = replies_by_thread.get_mut(thread_of(token)) {
+                thread_replies.push((token, result));
             }
         }
-        for (mailbox, replies) in self.inboxes.iter().zip(sorted) {
+        for (mailbox, replies) in self.inboxes.iter().zip(replies_by_thread) {
             if !replies.is_empty() {
                 mailbox.put(replies);
             }
@@ -175,8 +176,14 @@ impl Mailbox {
     }
 }
 
-/// Write that waits for admission, with its origin and author.
-type Queued = Box<(Proposal, CallOrigin, Option<Author>)>;
+/// Write that waits for admission.
+struct QueuedWrite {
+    proposal: Proposal,
+    origin: CallOrigin,
+    author: Option<Author>,
+}
+
+type Queued = Box<QueuedWrite>;
 
 /// Client of the raft loop for one connection thread.
 pub(crate) struct RaftClient {
@@ -210,7 +217,10 @@ impl RaftClient {
         // One inbox is that of the metrics listeners.
         let threads = mailboxes.inboxes.len().saturating_sub(1);
         let cost_max = mailboxes.waiting_cost_max;
-        let limits = cost_max.map_or(limits, |bytes| limits.shared_within(threads, bytes));
+        let limits = match cost_max {
+            Some(bytes) => limits.shared_within(threads, bytes),
+            None => limits,
+        };
         Rc::new(Self {
             waiting_cost: cost_max.map(|_| SharedCount::new(mailboxes.waiting_cost.clone())),
             thread,
@@ -237,7 +247,8 @@ impl RaftClient {
         self.propose_by(None, origin, request, identity)
     }
 
-    /// Does the same for a request that may change keys. The revision that it makes is reported with the `author`.
+    /// Proposes a request that may change keys, as [`Self::propose`] does. The revision that it creates is reported with
+    /// `author`.
     pub(crate) fn propose_by(
         self: &Rc<Self>,
         author: Option<Author>,
@@ -247,21 +258,23 @@ impl RaftClient {
     ) -> ProposalFuture {
         let op = request.op();
         let started = Instant::now();
-        let token = self.waiters.borrow_mut().acquire(self.thread);
-        let token = token.and_then(|token| {
+        let mut token = self.waiters.borrow_mut().acquire(self.thread);
+        if let Some(acquired) = token {
             let proposal = Proposal {
-                token,
+                token: acquired,
                 request,
                 raw: None,
                 identity,
             };
-            if self.admit(started, origin, proposal, author).is_err() {
-                self.waiters.borrow_mut().release(token);
-                return None;
+            match self.admit(started, origin, proposal, author) {
+                Ok(()) => self.wake_task(),
+                Err(_) => {
+                    // Without a token, the future fails with "too many requests".
+                    self.waiters.borrow_mut().release(acquired);
+                    token = None;
+                }
             }
-            self.wake_task();
-            Some(token)
-        });
+        }
         let result = self.future(token);
         ProposalFuture {
             op,
@@ -302,7 +315,10 @@ impl RaftClient {
         let stage = waiters.replace_stage(token, Stage::Submitted);
         waiters.release(token);
         match stage {
-            Stage::Queued(ticket) => return drop(self.admission.borrow_mut().cancel(ticket)),
+            Stage::Queued(ticket) => {
+                self.admission.borrow_mut().cancel(ticket);
+                return;
+            }
             Stage::Admitted(call) => self.admission.borrow_mut().abandon(call),
             Stage::Submitted => {}
         }
@@ -339,32 +355,47 @@ impl RaftClient {
         if waiting > mailbox.waiters_peak.load(Ordering::Relaxed) {
             mailbox.waiters_peak.store(waiting, Ordering::Relaxed);
         }
-        let outcomes = std::mem::take(&mut *mailbox.outcomes.lock());
-        if !outcomes.is_empty() {
-            self.set_time(Instant::now());
-            for (token, outcome) in outcomes {
-                self.complete(token, outcome);
-            }
-            let busy_us = self.queue.busy_us();
-            self.admission.borrow_mut().adjust_window(busy_us);
-        }
-        if !self.admit_queued() {
+        self.deliver_results(mailbox);
+        let has_finished = self.admit_queued();
+        if !has_finished {
             cx.waker().wake_by_ref();
         }
         self.share_waiting_cost();
-        let mut outgoing = std::mem::take(&mut *self.outgoing.borrow_mut());
-        if !outgoing.is_empty() {
-            self.queue
-                .submit_with_authors(&mut outgoing, &mut self.outgoing_authors.borrow_mut());
-            for rejected in outgoing.drain(..) {
-                if let Some(token) = token_of(&rejected) {
-                    self.complete(token, SubmitResult::Failed(Error::TooManyRequests));
-                }
+        self.send_outgoing();
+    }
+
+    /// Hands the results in the inbox to their waiters, and lets admission adapt to the load of the raft loop.
+    fn deliver_results(&self, mailbox: &Mailbox) {
+        let outcomes = std::mem::take(&mut *mailbox.outcomes.lock());
+        if outcomes.is_empty() {
+            return;
+        }
+        self.set_time(Instant::now());
+        for (token, outcome) in outcomes {
+            self.complete(token, outcome);
+        }
+        let busy_us = self.queue.busy_us();
+        self.admission.borrow_mut().adjust_window(busy_us);
+    }
+
+    /// Sends the outgoing submissions to the raft loop. Those that its queue rejects fail with "too many requests".
+    fn send_outgoing(&self) {
+        let mut batch = std::mem::take(&mut *self.outgoing.borrow_mut());
+        if batch.is_empty() {
+            return;
+        }
+        self.queue
+            .submit_with_authors(&mut batch, &mut self.outgoing_authors.borrow_mut());
+        // The queue leaves the rejected submissions in the batch.
+        for rejected in batch.drain(..) {
+            if let Some(token) = token_of(&rejected) {
+                self.complete(token, SubmitResult::Failed(Error::TooManyRequests));
             }
-            let mut slot = self.outgoing.borrow_mut();
-            if slot.is_empty() {
-                *slot = outgoing;
-            }
+        }
+        // The next batch reuses the allocation.
+        let mut outgoing = self.outgoing.borrow_mut();
+        if outgoing.is_empty() {
+            *outgoing = batch;
         }
     }
 
@@ -454,12 +485,16 @@ impl ProposalFuture {
         waiters.submitted(self.result.token?, self.started)
     }
 
-    /// Notes the wait for the raft loop, and returns the whole duration.
+    /// Extends the call's replication period in its notes up to now. Returns the whole duration of this request.
     fn note_end(&self, submitted: Option<Instant>) -> Duration {
         let now = Instant::now();
         let mut notes = self.result.client.notes.borrow_mut();
-        let first = notes.replicated.map(|(first, _)| first).or(submitted);
-        notes.replicated = first.map(|first| (first, now));
+        // The period starts with the first write of the call.
+        if let Some((_start, end)) = &mut notes.replicated {
+            *end = now;
+        } else if let Some(start) = submitted {
+            notes.replicated = Some((start, now));
+        }
         now - self.started
     }
 }
@@ -476,6 +511,7 @@ impl Future for ProposalFuture {
     type Output = Result<ApplyResult, Status>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        // This comes first, because a ready result frees the slot that has the time.
         let submitted = self.submitted();
         let result = ready!(Pin::new(&mut self.result).poll(cx));
         let took = self.note_end(submitted);

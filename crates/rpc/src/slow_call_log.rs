@@ -59,12 +59,14 @@ pub fn report_record(report: Report) -> Option<Record> {
             user,
             prefix,
         } => {
-            let record = Record::new(Level::Warn, "refused writes; too many requests")
+            let mut record = Record::new(Level::Warn, "refused writes; too many requests")
                 .text("remote", format_address(remote))
                 .text("user", user)
                 .text("key-prefix", prefix);
-            let add = |record: Record, (reason, count)| record.uint(reason, count);
-            counts.into_iter().fold(record, add)
+            for (reason, count) in counts {
+                record = record.uint(reason, count);
+            }
+            record
         }
         Report::Health(report) => health_record(report),
         _ => return None,
@@ -110,20 +112,22 @@ fn health_record(report: HealthReport) -> Record {
 
 /// Returns the log line about the response to a health check.
 fn health_response_record(path: String, status: u16, output: Option<String>) -> Record {
-    let is_check = path != "/health";
-    let (level, message) = match (is_check, status) {
-        (false, 200) => (Level::Debug, "/health OK"),
-        (false, _) => (Level::Warn, "/health error"),
-        (true, 200) => (Level::Debug, "Health check OK"),
-        (true, 405) => (Level::Warn, "Health request error"),
-        (true, _) => (Level::Error, "Health check error"),
+    // The other paths are those of `/livez` and `/readyz`.
+    let is_health = path == "/health";
+    let (level, message) = match status {
+        200 if is_health => (Level::Debug, "/health OK"),
+        _ if is_health => (Level::Warn, "/health error"),
+        200 => (Level::Debug, "Health check OK"),
+        405 => (Level::Warn, "Health request error"),
+        _ => (Level::Error, "Health check error"),
     };
     let mut record = Record::new(level, message);
-    if is_check {
+    if !is_health {
         record = record.text("path", path);
     }
     if let Some(output) = output {
-        record = record.text(if is_check { "reason" } else { "output" }, output);
+        let field = if is_health { "output" } else { "reason" };
+        record = record.text(field, output);
     }
     record.int("status-code", status.into())
 }

@@ -53,20 +53,20 @@ pub(super) fn write_header(out: &mut MessageBuilder, header: &Header) {
     write_number(out, tag::HEADER_LEADER, header.leader_id);
 }
 
-/// Encodes a response whose field 1 is a header, and adds the leader to that.
+/// Encodes a response, and adds `leader_id` to its header in field 1. A response without a header is encoded unchanged.
 pub(crate) fn response(response: &impl prost::Message, leader_id: u64) -> Message {
     let bytes = response.encode_to_vec();
-    // The length of a header takes one byte.
-    let [tag::HEADER, len @ ..0x80, rest @ ..] = &bytes[..] else {
+    // A header is shorter than 0x80 bytes, so its length is a varint of one byte.
+    let [tag::HEADER, len @ ..0x80, after_len @ ..] = &bytes[..] else {
         return Message::encode(response);
     };
-    let (header, rest) = rest.split_at((*len).into());
-    let header_len = header.len() + number_len(leader_id);
-    let mut out = MessageBuilder::with_capacity(FIXED_BYTES + rest.len());
-    out.begin(field_len(header_len) + rest.len());
+    let (header_fields, other_fields) = after_len.split_at(usize::from(*len));
+    let header_len = header_fields.len() + number_len(leader_id);
+    let mut out = MessageBuilder::with_capacity(FIXED_BYTES + other_fields.len());
+    out.begin(field_len(header_len) + other_fields.len());
     write_len(&mut out, tag::HEADER, header_len);
-    out.put_slice(header);
+    out.put_slice(header_fields);
     write_number(&mut out, tag::HEADER_LEADER, leader_id);
-    out.put_slice(rest);
+    out.put_slice(other_fields);
     out.finish()
 }

@@ -76,6 +76,7 @@ pub(crate) fn range_outline(header: &Header, range: &MeasuredRange) -> Outline {
 /// Encodes all of the `TxnResponse` to a read-only transaction except its key-values, which are sent later.
 pub(crate) fn txn_outline(header: &Header, succeeded: bool, ranges: &[MeasuredRange]) -> Outline {
     let nested = nested_header(header.public.revision);
+    // Each `RangeResponse` is a field of a `ResponseOp`, which is a field of the `TxnResponse`.
     let op_len = |range: &MeasuredRange| field_len(field_len(range.len(&nested)));
     let len = field_len(header_len(header))
         + number_len(u64::from(succeeded))
@@ -86,6 +87,7 @@ pub(crate) fn txn_outline(header: &Header, succeeded: bool, ranges: &[MeasuredRa
     write_number(&mut head, tag::TXN_SUCCEEDED, u64::from(succeeded));
     let mut tails = Vec::new();
     for range in ranges {
+        // The start of a range directly follows the previous range's tail, or the head if it is the first range.
         let out = tails.last_mut().unwrap_or(&mut head);
         write_len(out, tag::TXN_RESPONSES, field_len(range.len(&nested)));
         write_len(out, tag::OP_RANGE, range.len(&nested));

@@ -98,7 +98,10 @@ impl Remainder for PinnedRemainder {
             pieces.push(reader.next_piece()?);
         }
         let len: usize = pieces.iter().map(Message::wire_len).sum();
-        (len == self.len).then_some(pieces).ok_or(WRONG_LENGTH)
+        if len != self.len {
+            return Err(WRONG_LENGTH);
+        }
+        Ok(pieces)
     }
 
     fn start(&self) -> Pieces {
@@ -132,7 +135,8 @@ impl UnreadRange {
         let mut kvs = Vec::new();
         let mut bytes = 0;
         // A nearly full piece is not worth another read.
-        while !self.is_at_end() && bytes < PIECE_BYTES / 4 * 3 && begun.elapsed() < STEP_TIME {
+        let nearly_full_bytes = PIECE_BYTES / 4 * 3;
+        while !self.is_at_end() && bytes < nearly_full_bytes && begun.elapsed() < STEP_TIME {
             let next = self.cursor.next_kvs(PIECE_BYTES - bytes)?;
             bytes += memory_bytes(&next);
             kvs.extend(next);
@@ -154,20 +158,22 @@ impl PieceReader {
         let interval = DELAY_CHECK_INTERVAL.min(delay_max);
         while !self.ranges.is_empty() {
             let begun = Instant::now();
-            let room = tokio::time::timeout(interval, sender.reserve()).await;
+            let reserved = tokio::time::timeout(interval, sender.reserve()).await;
             if self.read.delays_compaction() || self.read.outlives_store() {
                 delay += begun.elapsed();
                 if delay >= delay_max {
                     return Err(Status::COMPACTED);
                 }
             }
-            let Ok(room) = room else {
+            let Ok(reserved) = reserved else {
+                // The client has not taken the previous piece yet.
                 continue;
             };
-            let room = room.map_err(|_| Status::CONTEXT_CANCELED)?;
-            let piece;
-            (piece, self) = pool.step(move || Ok((self.next_piece()?, self))).await?;
-            room.send(Ok(piece));
+            let slot = reserved.map_err(|_| Status::CONTEXT_CANCELED)?;
+            // The reader moves to the pool, and comes back with the piece.
+            let (piece, reader) = pool.step(move || Ok((self.next_piece()?, self))).await?;
+            self = reader;
+            slot.send(Ok(piece));
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use quorate_frontend::connection_info::{CallOrigin, InputBacklog};
 use quorate_frontend::metrics::RefusedCall;
 
 use super::waiters::Stage;
-use super::{Queued, RaftClient, classify};
+use super::{Queued, QueuedWrite, RaftClient, classify};
 
 /// Most waiting writes that one exchange refuses, so that the thread serves its connections in between.
 const REFUSALS_MAX: usize = 256;
@@ -58,30 +58,37 @@ impl RaftClient {
         proposal: Proposal,
         author: Option<Author>,
     ) -> Result<(), AdmissionError> {
-        let Some(cost) = classify::cost(&proposal).filter(|_| self.mailboxes.has_admission) else {
-            self.push_proposal(proposal, author);
-            return Ok(());
+        let cost = match classify::cost(&proposal) {
+            Some(cost) if self.mailboxes.has_admission => cost,
+            _ => {
+                self.push_proposal(proposal, author);
+                return Ok(());
+            }
         };
         self.set_time(now);
-        let count = |refusal: &AdmissionError| {
+        let count_refusal = |refusal: &AdmissionError| {
             self.count_refusal(*refusal, &WriteSource::of(&proposal, origin));
         };
         let token = proposal.token;
         let mut admission = self.admission.borrow_mut();
-        check_input_backlog(&mut admission, origin.backlog).inspect_err(count)?;
+        check_input_backlog(&mut admission, origin.backlog).inspect_err(count_refusal)?;
         let stage = if let Some(call) = admission.try_admit(cost) {
             self.push_proposal(proposal, author);
             Stage::Admitted(call)
         } else {
             let flow = classify::flow(origin.connection, &proposal);
-            if let Some(cost) = &self.waiting_cost {
-                admission.set_others_cost(cost.of_others() as u64);
+            if let Some(waiting_cost) = &self.waiting_cost {
+                admission.set_others_cost(waiting_cost.of_others() as u64);
             }
-            admission.check(flow).inspect_err(count)?;
+            admission.check(flow).inspect_err(count_refusal)?;
             let to_us = |timeout: Duration| u64::try_from(timeout.as_micros()).unwrap_or(u64::MAX);
             let timeout_us = origin.timeout(now).map(to_us);
-            let ticket =
-                admission.push(flow, cost, timeout_us, Box::new((proposal, origin, author)));
+            let write = QueuedWrite {
+                proposal,
+                origin,
+                author,
+            };
+            let ticket = admission.push(flow, cost, timeout_us, Box::new(write));
             self.waiters.borrow_mut().set_admitted(token, None);
             Stage::Queued(ticket)
         };
@@ -98,18 +105,20 @@ impl RaftClient {
     /// writes in `passed`. Otherwise adds it to `passed` if other writes wait for admission.
     pub(crate) fn try_shed(&self, write: &WriteSource<'_>, passed: &mut PassedWrites) -> bool {
         let mut admission = self.admission.borrow_mut();
-        let checked = check_input_backlog(&mut admission, write.origin.backlog).and_then(|()| {
-            if admission.waiting_calls() == 0 {
-                return Ok(());
-            }
-            let flow = classify::of_key(write.origin.connection, write.user, write.key);
-            admission.check_behind(flow, passed.cost(flow))?;
-            passed.add(flow);
-            Ok(())
-        });
-        checked
-            .map_err(|refusal| self.count_refusal(refusal, write))
-            .is_err()
+        if let Err(refusal) = check_input_backlog(&mut admission, write.origin.backlog) {
+            self.count_refusal(refusal, write);
+            return true;
+        }
+        if admission.waiting_calls() == 0 {
+            return false;
+        }
+        let flow = classify::of_key(write.origin.connection, write.user, write.key);
+        if let Err(refusal) = admission.check_behind(flow, passed.cost(flow)) {
+            self.count_refusal(refusal, write);
+            return true;
+        }
+        passed.add(flow);
+        false
     }
 
     /// Fails the waiting writes whose deadline has passed, and wakes the task if others still wait. Must be called at
@@ -118,7 +127,7 @@ impl RaftClient {
         self.set_time(Instant::now());
         let expired = self.admission.borrow_mut().sweep();
         for queued in expired {
-            self.refuse(AdmissionError::Expired, &queued.0, queued.1);
+            self.refuse(AdmissionError::Expired, &queued.proposal, queued.origin);
         }
         if self.admission.borrow().waiting_calls() > 0 {
             self.wake_task();
@@ -151,18 +160,23 @@ impl RaftClient {
     /// stopped after `REFUSALS_MAX` refusals and must be called again soon.
     pub(super) fn admit_queued(&self) -> bool {
         let mut refusals = 0;
+        // The clock is read at most once, and only if a write is admitted.
         let mut now = None;
         while refusals < REFUSALS_MAX {
             let Some((queued, verdict)) = self.admission.borrow_mut().pop() else {
                 return true;
             };
-            let (proposal, origin, author) = *queued;
+            let QueuedWrite {
+                proposal,
+                origin,
+                author,
+            } = *queued;
             match verdict {
                 Ok(call) => {
                     let mut waiters = self.waiters.borrow_mut();
                     waiters.replace_stage(proposal.token, Stage::Admitted(call));
-                    waiters
-                        .set_admitted(proposal.token, Some(*now.get_or_insert_with(Instant::now)));
+                    let admitted_at = *now.get_or_insert_with(Instant::now);
+                    waiters.set_admitted(proposal.token, Some(admitted_at));
                     self.push_proposal(proposal, author);
                 }
                 Err(refusal) => {

@@ -33,8 +33,9 @@ fn count_operations(txn: &TxnRequest) -> u64 {
         Some(Operation::RequestTxn(nested)) => count_operations(nested),
         _ => 1,
     };
-    let [success, failure] = [&txn.success, &txn.failure].map(|ops| ops.iter().map(count).sum());
-    u64::max(success, failure)
+    let success: u64 = txn.success.iter().map(count).sum();
+    let failure: u64 = txn.failure.iter().map(count).sum();
+    success.max(failure)
 }
 
 /// Returns the flow in which a write waits for admission: its connection, and a group by user and key prefix.
@@ -54,14 +55,18 @@ pub(super) fn flow(connection: u64, proposal: &Proposal) -> Flow {
 
 /// Returns the flow of a write to `key`. `user` is empty without authentication.
 pub(super) fn of_key(connection: u64, user: &str, key: &[u8]) -> Flow {
-    let (first, prefix) = prefixes(key);
-    let owner = match user.as_bytes() {
-        [] => first,
-        user => user,
+    let (first_segment, two_segments) = prefixes(key);
+    // Without authentication, the first segment of the key stands in for the user.
+    let owner = if user.is_empty() {
+        first_segment
+    } else {
+        user.as_bytes()
     };
+    let group = hash(owner) % GROUPS;
+    let subgroup = hash(two_segments) % SUBGROUPS;
     Flow {
         connection,
-        group: hash(owner) % GROUPS * SUBGROUPS + hash(prefix) % SUBGROUPS,
+        group: group * SUBGROUPS + subgroup,
     }
 }
 
@@ -98,8 +103,9 @@ pub(crate) fn first_key_of_txn(txn: &TxnRequest) -> &[u8] {
 fn prefixes(key: &[u8]) -> (&[u8], &[u8]) {
     let bytes = key.iter().enumerate().take(PREFIX_BYTES_MAX).skip(1);
     let mut ends = bytes.filter_map(|(at, byte)| (*byte == b'/').then_some(at + 1));
-    let first = ends.next().unwrap_or(0);
-    (&key[..first], &key[..ends.next().unwrap_or(first)])
+    let first_end = ends.next().unwrap_or(0);
+    let second_end = ends.next().unwrap_or(first_end);
+    (&key[..first_end], &key[..second_end])
 }
 
 /// Returns the FNV-1a hash with one more mixing step, because FNV-1a alone spreads the bits of short texts badly.

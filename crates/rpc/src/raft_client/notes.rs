@@ -38,32 +38,40 @@ impl Outcome {
             scanned,
             bytes: records.iter().map(Bytes::len).sum(),
         };
-        let mut all = Vec::with_capacity(responses.len());
+        let mut outcomes = Vec::with_capacity(responses.len());
         for response in responses {
             match response {
-                OpResult::Range(r) if r.more => all.push(keys(r.kvs.len() as u64, &r.kvs)),
-                OpResult::Range(r) => all.push(keys(r.count.unsigned_abs(), &r.kvs)),
-                OpResult::Put { prev, .. } => all.push(keys(0, prev.as_slice())),
+                OpResult::Range(range) => {
+                    // `count` includes the keys beyond the limit, which were not read.
+                    let scanned = if range.more {
+                        range.kvs.len() as u64
+                    } else {
+                        range.count.unsigned_abs()
+                    };
+                    outcomes.push(keys(scanned, &range.kvs));
+                }
+                OpResult::Put { prev, .. } => outcomes.push(keys(0, prev.as_slice())),
                 OpResult::Delete { deleted, prevs, .. } => {
-                    all.push(keys(deleted.unsigned_abs(), prevs));
+                    outcomes.push(keys(deleted.unsigned_abs(), prevs));
                 }
                 OpResult::Txn {
                     succeeded,
                     responses,
                 } => {
-                    all.push(Self::Txn {
+                    outcomes.push(Self::Txn {
                         succeeded: *succeeded,
                     });
-                    all.extend(Self::all(responses));
+                    outcomes.extend(Self::all(responses));
                 }
                 OpResult::Empty => {}
             }
         }
-        all
+        outcomes
     }
 }
 
 impl Notes {
+    /// Notes whether an applied write has changed keys, and how many keys it has scanned.
     pub(super) fn add_result(&mut self, result: &ApplyResult) {
         match result {
             ApplyResult::Put(_) => self.has_changed = true,
@@ -79,6 +87,7 @@ impl Notes {
         }
     }
 
+    /// Stores the outcomes of the call's transaction, and adds their keys to `scanned`.
     pub(crate) fn set_outcomes(&mut self, outcomes: Vec<Outcome>) {
         for outcome in &outcomes {
             if let Outcome::Keys { scanned, .. } = outcome {
@@ -89,6 +98,7 @@ impl Notes {
     }
 }
 
+/// Returns true if an operation, also a nested one, has put or deleted a key.
 fn changes_keys(responses: &[OpResult]) -> bool {
     responses.iter().any(|response| match response {
         OpResult::Put { .. } => true,

@@ -21,7 +21,7 @@ struct Slot {
     generation: u32,
     state: State,
     stage: Stage,
-    /// Set if the request has had to wait for admission: to the time at which it got it, if it has.
+    /// `None` if the request did not have to wait for admission, `Some(None)` while it waits, and then the time of admission.
     admitted: Option<Option<Instant>>,
 }
 
@@ -93,10 +93,9 @@ impl Waiters {
 
     /// Stores the result of a request and wakes its task. Ignores the result of a cancelled request.
     pub(super) fn complete(&mut self, token: Token, result: SubmitResult) {
-        if let Some(slot) = self.slot(token)
-            && let State::Waiting(Some(waker)) =
-                std::mem::replace(&mut slot.state, State::Done(result))
-        {
+        let Some(slot) = self.slot(token) else { return };
+        let previous = std::mem::replace(&mut slot.state, State::Done(result));
+        if let State::Waiting(Some(waker)) = previous {
             waker.wake();
         }
     }
@@ -107,7 +106,8 @@ impl Waiters {
             .slot(token)
             .expect("a waiter's slot is its own until it is done");
         if let State::Waiting(waker) = &mut slot.state {
-            if !waker.as_ref().is_some_and(|w| w.will_wake(cx.waker())) {
+            let is_registered = waker.as_ref().is_some_and(|old| old.will_wake(cx.waker()));
+            if !is_registered {
                 *waker = Some(cx.waker().clone());
             }
             return Poll::Pending;

@@ -143,11 +143,10 @@ pub(super) fn handle_replicated_request(
         check_password(method, &body)?;
         let identity = context.identity(&call).await?;
         let request = decode_request(&context, &call, &identity, method, body).await?;
-        match context
+        let proposal = context
             .raft_client
-            .propose(call.origin(), request, identity)
-            .await?
-        {
+            .propose(call.origin(), request, identity);
+        match proposal.await? {
             ApplyResult::Auth { revision, answer } => {
                 Ok(response(&context, method, revision, answer))
             }

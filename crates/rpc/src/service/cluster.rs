@@ -18,6 +18,7 @@ use crate::raft_client::unexpected_result_status;
 /// Maximum time to find out which member listens at a peer URL. Only a cluster with slow connections takes that long.
 const PEER_URL_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Handles `MemberList`.
 pub(super) fn member_list(
     context: &Rc<Context>,
     call: Call,
@@ -40,6 +41,7 @@ pub(super) fn member_list(
     }))
 }
 
+/// Handles `MemberAdd`.
 pub(super) fn member_add(
     context: &Rc<Context>,
     call: Call,
@@ -71,6 +73,7 @@ pub(super) fn member_add(
     }))
 }
 
+/// Handles `MemberRemove`.
 pub(super) fn member_remove(
     context: &Rc<Context>,
     call: Call,
@@ -90,6 +93,7 @@ pub(super) fn member_remove(
     }))
 }
 
+/// Handles `MemberUpdate`, which changes the peer URLs of a member.
 pub(super) fn member_update(
     context: &Rc<Context>,
     call: Call,
@@ -137,33 +141,35 @@ pub(super) async fn reject_urls_in_use(
     context: &Context,
     change: &MemberChange,
 ) -> Result<(), Status> {
-    let (own, urls) = match change {
+    let (updated_id, urls) = match change {
         MemberChange::Add { peer_urls, .. } => (None, peer_urls),
         MemberChange::Update { id, peer_urls } => (Some(*id), peer_urls),
         _ => return Ok(()),
     };
     let members = context.handles.view.members();
-    let has_one = |m: &pb::Member| m.peer_ur_ls.iter().any(|url| urls.contains(url));
-    let is_known = members
+    let mut other_members = members
         .iter()
-        .any(|m| Some(MemberId(m.id)) != own && has_one(m));
-    let Some(client) = context.options.leader.0.as_ref().filter(|_| !is_known) else {
+        .filter(|member| Some(MemberId(member.id)) != updated_id);
+    let shares_url = |member: &pb::Member| member.peer_ur_ls.iter().any(|url| urls.contains(url));
+    if other_members.any(shares_url) {
         // The raft loop rejects URLs that are written the same, with etcd's own error.
         return Ok(());
-    };
-    let found = client
-        .member_at(urls.clone(), own, PEER_URL_PROBE_TIMEOUT)
-        .await;
-    let Some(id) = found.ok().flatten() else {
+    }
+    let Some(client) = &context.options.leader.0 else {
         return Ok(());
     };
-    let member = members.iter().find(|m| m.id == id.0);
-    let name = member.map_or("", |m| &m.name);
-    let known = Status::PEER_URL_EXIST;
-    let text = format!("{}: member {name} ({id}) listens there", known.message());
-    Err(Status::new(known.code(), text))
+    let probe = client.member_at(urls.clone(), updated_id, PEER_URL_PROBE_TIMEOUT);
+    let Ok(Some(id)) = probe.await else {
+        return Ok(());
+    };
+    let member = members.iter().find(|member| member.id == id.0);
+    let name = member.map_or("", |member| &member.name);
+    let status = Status::PEER_URL_EXIST;
+    let text = format!("{}: member {name} ({id}) listens there", status.message());
+    Err(Status::new(status.code(), text))
 }
 
+/// Handles `MemberPromote`. A failed authorization counts as a failed promotion in the metrics.
 pub(super) fn member_promote(
     context: &Rc<Context>,
     call: Call,
@@ -186,11 +192,11 @@ pub(super) fn member_promote(
 /// Checks that the caller may change members, and waits a limited time until all committed entries are applied.
 async fn authorize_promotion(context: &Context, call: &Call) -> Result<(), Error> {
     let identity = context.resolve_identity(call).await.map_err(Error::Auth)?;
-    let none = |_| Vec::new();
+    let no_lease_keys = |_| Vec::new();
     let operation = Operation::MemberChange;
     let authorized = context
         .auth()
-        .authorize(&identity, Stage::Door, &operation, none);
+        .authorize(&identity, Stage::Door, &operation, no_lease_keys);
     authorized.map_err(Error::Auth)?;
     let caught_up = context.wait_applied_index().await;
     caught_up.map_err(|_| Error::TimeoutWaitApplied)
@@ -215,7 +221,7 @@ async fn promote(context: &Context, call: &Call, id: MemberId) -> Result<Vec<pb:
                 other => Err(other),
             }
         },
-        |leader, to, left| leader.promote(to, id, token.clone(), left),
+        |client, leader, timeout| client.promote(leader, id, token.clone(), timeout),
         false,
     );
     promoted.await?.map_err(|error| match error {

@@ -122,6 +122,7 @@ pub(crate) struct Context {
 }
 
 impl Context {
+    /// Creates the state of connection thread number `thread`.
     pub(crate) fn new(
         thread: usize,
         handles: Handles,
@@ -217,10 +218,8 @@ impl Context {
         read: impl Fn(&Reader) -> Result<T, quorate_mvcc::Error> + Send + 'static,
     ) -> Result<Result<T, quorate_mvcc::Error>, Status> {
         let in_memory = read(&self.reader());
-        if !in_memory
-            .as_ref()
-            .is_err_and(quorate_mvcc::Error::would_block)
-        {
+        let needs_file = matches!(&in_memory, Err(error) if error.would_block());
+        if !needs_file {
             return Ok(in_memory);
         }
         let reader = self.reader().blocking();
@@ -399,36 +398,11 @@ impl Context {
     pub(crate) fn tick(&self, now_ms: u64) {
         self.raft_client.tick();
         self.metrics.report_refusals(now_ms);
-        let is_due = {
-            let mut hub = self.watch_driver.hub.borrow_mut();
-            let is_due = hub.next_tick_ms().is_some_and(|due| due <= now_ms);
-            if is_due {
-                hub.tick(now_ms);
-            }
-            is_due
-        };
-        if is_due {
-            self.watch_driver.schedule();
-        }
+        self.tick_watch_hub(now_ms);
         if now_ms >= self.swept_ms.get() + TOKEN_SWEEP_MS {
             self.swept_ms.set(now_ms);
             self.commit_watchdog.check(now_ms, &self.handles.view);
-            let tasks = tokio::runtime::Handle::current()
-                .metrics()
-                .num_alive_tasks();
-            let stats = self.watch_driver.hub.borrow().stats();
-            let lag_ms = self.observer.as_ref().map_or(0, |observer| {
-                observer.publish_lagging_watchers(self, stats.slow_watchers > 0)
-            });
-            self.metrics.set_gauges(ThreadGauges {
-                streams: stats.streams as u64,
-                watchers: stats.watchers as u64,
-                slow_watchers: stats.slow_watchers as u64,
-                watch_lag_s: lag_ms / 1000,
-                pending_events: stats.pending_events as u64,
-                events_sent: stats.events_sent,
-                tasks: tasks as u64,
-            });
+            self.publish_gauges();
             self.auth().sweep_tokens(now_ms);
             // Otherwise an idle thread would keep the stores that a snapshot has replaced: their memory, and their file.
             drop(self.stores());
@@ -437,16 +411,51 @@ impl Context {
             .tick(now_ms, self.options.election_timeout_ms, self.has_leader());
     }
 
+    /// Runs the timers of the watch hub if one is due, and schedules the driver to send the resulting responses.
+    fn tick_watch_hub(&self, now_ms: u64) {
+        let mut hub = self.watch_driver.hub.borrow_mut();
+        let is_due = hub.next_tick_ms().is_some_and(|due_ms| due_ms <= now_ms);
+        if is_due {
+            hub.tick(now_ms);
+            drop(hub);
+            self.watch_driver.schedule();
+        }
+    }
+
+    /// Publishes this thread's numbers of tasks, watch streams and watchers, and the lag of its watchers.
+    fn publish_gauges(&self) {
+        let tasks = tokio::runtime::Handle::current()
+            .metrics()
+            .num_alive_tasks();
+        let stats = self.watch_driver.hub.borrow().stats();
+        let lag_ms = match &self.observer {
+            Some(observer) => observer.publish_lagging_watchers(self, stats.slow_watchers > 0),
+            None => 0,
+        };
+        self.metrics.set_gauges(ThreadGauges {
+            streams: stats.streams as u64,
+            watchers: stats.watchers as u64,
+            slow_watchers: stats.slow_watchers as u64,
+            watch_lag_s: lag_ms / 1000,
+            pending_events: stats.pending_events as u64,
+            events_sent: stats.events_sent,
+            tasks: tasks as u64,
+        });
+    }
+
     /// Returns the time at which [`Context::tick`] has work that cannot wait for the tick of an idle thread.
     pub(crate) fn next_tick_ms(&self, now_ms: u64) -> u64 {
         if self.raft_client.needs_ticks() {
             return now_ms;
         }
-        let watchers_ms = self.watch_driver.hub.borrow().next_tick_ms();
-        let leader_check_ms = (!self.has_leader())
-            .then(|| self.leader_watchdog.checked_ms.get() + self.options.election_timeout_ms);
-        let due_ms = watchers_ms.into_iter().chain(leader_check_ms);
-        due_ms.min().unwrap_or(u64::MAX)
+        let hub_tick_ms = self.watch_driver.hub.borrow().next_tick_ms();
+        let hub_tick_ms = hub_tick_ms.unwrap_or(u64::MAX);
+        if self.has_leader() {
+            return hub_tick_ms;
+        }
+        let leader_check_ms =
+            self.leader_watchdog.checked_ms.get() + self.options.election_timeout_ms;
+        hub_tick_ms.min(leader_check_ms)
     }
 
     /// Returns the timeout of a request, in milliseconds.

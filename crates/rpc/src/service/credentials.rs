@@ -30,9 +30,10 @@ pub(super) fn name_of_caller(auth: &AuthReader, now_ms: u64, call: &Call) -> Str
 pub(super) fn verified_user(context: &Context, call: &Call) -> String {
     let is_user = |certificate: &ClientCertificate| !certificate.is_of_gateway;
     let has_proof = call.metadata.token.is_some() || context.certificate(call).is_some_and(is_user);
-    match has_proof && context.auth().is_enabled() {
-        true => name_of_caller(context.auth(), context.now_ms(), call),
-        false => String::new(),
+    if has_proof && context.auth().is_enabled() {
+        name_of_caller(context.auth(), context.now_ms(), call)
+    } else {
+        String::new()
     }
 }
 
@@ -83,6 +84,7 @@ fn identity_of_certificate(auth: &AuthReader, certificate: &ClientCertificate) -
     identity
 }
 
+/// Logs a rejected token by its fingerprint, after the reason if it is a JWT token.
 fn log_invalid_token(token: &str, error: &Error) {
     match error {
         Error::InvalidJwt { message, reason } if reason.is_empty() => tracing::warn!("{message}"),

@@ -83,11 +83,13 @@ async fn run(context: Rc<Context>, permit: OwnedSemaphorePermit) -> Result<Messa
     log.notify(&DefragmentEvent::Started(backend.sizes()));
     let background = &context.resources.background;
     let mut throttle = Throttle::new(context.handles.view.clone());
-    let ended = loop {
+    let result = loop {
         let backend = context.handles.live.backend();
         let begin = move |(): &mut ()| backend.defragment(DefragmentOptions::default());
-        match background.run_step(&mut throttle, (), begin).await?.1 {
+        let ((), started) = background.run_step(&mut throttle, (), begin).await?;
+        match started {
             Ok(job) => break run_steps(&context, &mut throttle, job).await?,
+            // The server is defragmenting by itself. Try again when that has ended.
             Err(Error::Defragmenting) if context.is_serving() => {
                 tokio::time::sleep(BUSY_PAUSE).await
             }
@@ -96,7 +98,7 @@ async fn run(context: Rc<Context>, permit: OwnedSemaphorePermit) -> Result<Messa
     };
     drop(in_progress);
     drop(permit);
-    match ended {
+    match result {
         Ok(what) => {
             let took = begun.elapsed();
             log.notify(&DefragmentEvent::Finished { what, took });
@@ -111,19 +113,21 @@ async fn run(context: Rc<Context>, permit: OwnedSemaphorePermit) -> Result<Messa
     }
 }
 
-/// Runs the last steps of a job, with their pauses.
+/// Runs the last steps of a job, which free the space of the old file, with their pauses. Stops at the first failed step.
 async fn free_old_file(context: Rc<Context>, job: DefragmentJob) -> Result<(), Status> {
     let mut throttle = Throttle::new(context.handles.view.clone());
-    let mut rest = Some(job);
-    let step = |rest: &mut Option<DefragmentJob>| {
-        if let Some(Ok(DefragmentStep::More(more))) = rest.take().map(DefragmentJob::step) {
-            *rest = Some(more);
+    let background = &context.resources.background;
+    // A step consumes the job, and puts it back if there is more to do.
+    let step = |unfinished: &mut Option<DefragmentJob>| {
+        let Some(job) = unfinished.take() else { return };
+        if let Ok(DefragmentStep::More(job)) = job.step() {
+            *unfinished = Some(job);
         }
     };
-    while let Some(job) = &rest {
+    let mut unfinished = Some(job);
+    while let Some(job) = &unfinished {
         tokio::time::sleep(job.pause_min()).await;
-        let background = &context.resources.background;
-        rest = background.run_step(&mut throttle, rest, step).await?.0;
+        (unfinished, ()) = background.run_step(&mut throttle, unfinished, step).await?;
     }
     Ok(())
 }
@@ -138,16 +142,21 @@ async fn run_steps(
     let background = &context.resources.background;
     while context.is_serving() {
         if let Some(done) = job.early_result() {
+            // The copy is in use. If freeing the old file takes long, it continues after the response.
             let freeing = tokio::task::spawn_local(free_old_file(context.clone(), job));
             let _ = tokio::time::timeout(FREEING_WAIT, freeing).await;
             return Ok(Ok(done));
         }
+        // A step consumes the job, so it takes it out of an `Option`.
         let step = |job: &mut Option<DefragmentJob>| job.take().map(DefragmentJob::step);
-        job = match background.run_step(throttle, Some(job), step).await? {
-            (_, Some(Ok(DefragmentStep::More(more)))) => more,
-            (_, Some(Ok(DefragmentStep::Done(done)))) => return Ok(Ok(done)),
-            (_, Some(Err(error))) => return Ok(Err(error)),
-            (_, None) => unreachable!("the job was given to the step"),
+        let (_, stepped) = background.run_step(throttle, Some(job), step).await?;
+        let Some(stepped) = stepped else {
+            unreachable!("the job was given to the step")
+        };
+        job = match stepped {
+            Ok(DefragmentStep::More(job)) => job,
+            Ok(DefragmentStep::Done(done)) => return Ok(Ok(done)),
+            Err(error) => return Ok(Err(error)),
         };
     }
     // Dropping an unfinished job may wait for a flush.

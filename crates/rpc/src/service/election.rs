@@ -28,15 +28,20 @@ pub(super) async fn campaign(mut caller: Caller, body: Bytes) -> Result<Message,
     let queue = KeyQueue::new(&request.name);
     let added = caller.add_key(&queue, lease, request.value.clone()).await?;
     let entry = added.key;
-    if added.old_value.is_some_and(|old| old != request.value)
-        && let Err(status) = change_value(&caller, &entry, lease, request.value).await
-    {
-        caller.leave_queue(&entry).await;
-        return Err(status);
+    // The lease may be a candidate already, with another value.
+    let has_other_value = added.old_value.is_some_and(|old| old != request.value);
+    if has_other_value {
+        let changed = change_value(&caller, &entry, lease, request.value).await;
+        if let Err(status) = changed {
+            caller.leave_queue(&entry).await;
+            return Err(status);
+        }
     }
     if !added.is_first {
         let header = caller.wait_until_first(&queue, &entry).await?;
-        header.ok_or(Status::NOT_ELECTED)?;
+        if header.is_none() {
+            return Err(Status::NOT_ELECTED);
+        }
     }
     Ok(caller.context.encode(&CampaignResponse {
         header: Some(added.header),
@@ -94,8 +99,8 @@ pub(super) async fn resign(caller: Caller, body: Bytes) -> Result<Message, Statu
 /// Responds with the key-value of the leader, which is the oldest candidate. Fails if the election has no candidate.
 pub(super) async fn leader(caller: Caller, body: Bytes) -> Result<Message, Status> {
     let request: LeaderRequest = decode(body)?;
-    let oldest = KeyQueue::new(&request.name).oldest();
-    let oldest = caller.range(&oldest).await?;
+    let oldest_range = KeyQueue::new(&request.name).oldest();
+    let oldest = caller.range(&oldest_range).await?;
     let leader = oldest.kvs.into_iter().next();
     Ok(caller.context.encode(&LeaderResponse {
         header: oldest.header,
@@ -132,11 +137,16 @@ async fn send_leaders(
     outbound: &ResponseSink,
 ) -> Result<(), Status> {
     let range = queue.oldest();
-    let first = caller
-        .verify_with(async |own| own.range(&range).await)
+    let first_read = caller
+        .verify_with(async |caller| caller.range(&range).await)
         .await;
-    observed.end_stream(&first.as_ref().map(|_| ()).map_err(Status::clone));
-    let Ok(mut oldest) = first else {
+    // For the statistics and the audit log, the call ends with its first read.
+    let outcome = match &first_read {
+        Ok(_) => Ok(()),
+        Err(status) => Err(status.clone()),
+    };
+    observed.end_stream(&outcome);
+    let Ok(mut oldest) = first_read else {
         return Ok(());
     };
     let caller = &*caller;
@@ -188,7 +198,8 @@ async fn first_put(caller: &Caller, queue: &KeyQueue, revision: i64) -> Option<K
         ..Default::default()
     });
     let responses = watch.next().await;
-    events(responses.first()?).next()?.kv
+    let first_event = events(responses.first()?).next()?;
+    first_event.kv
 }
 
 /// Sends all changes of the leader's key-value after `revision`, until the key is deleted or the watch is cancelled.

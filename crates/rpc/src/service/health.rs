@@ -20,11 +20,11 @@ fn status_message(status: ServingStatus) -> Message {
     })
 }
 
+/// Returns `Serving`, unless the member stops, or defragments and is configured to report that.
 fn status_now(context: &Context) -> ServingStatus {
     let reports_defragment = context.options.unhealthy_while_defragmenting;
-    if context.is_serving()
-        && !(reports_defragment && context.registry.maintenance().is_defragmenting())
-    {
+    let is_unhealthy = reports_defragment && context.registry.maintenance().is_defragmenting();
+    if context.is_serving() && !is_unhealthy {
         ServingStatus::Serving
     } else {
         ServingStatus::NotServing

@@ -67,21 +67,30 @@ fn error(status: u16, headers: &[(&'static str, &'static str)], text: &str) -> H
     response(status, &headers, format!("{text}\n"))
 }
 
+/// Returns the endpoint of a path, and the part of the path below it: `non_learner` for `/readyz/non_learner`, and empty for
+/// `/readyz`. A slash with nothing after it matches no endpoint.
+fn find_endpoint(path: &str) -> Option<(Endpoint, &str)> {
+    for (prefix, endpoint) in PATHS {
+        let Some(suffix) = path.strip_prefix(prefix) else {
+            continue;
+        };
+        if suffix.is_empty() {
+            return Some((endpoint, ""));
+        }
+        if let Some(subpath) = suffix.strip_prefix('/')
+            && !subpath.is_empty()
+        {
+            return Some((endpoint, subpath));
+        }
+    }
+    None
+}
+
 /// Answers a request to one of the [`PATHS`]. Redirects a path that is not clean, and answers any other with 404.
 pub(super) async fn handle_request(context: &Context, request: &HttpRequest) -> HttpResponse {
     if let Some(redirection) = redirect(request) {
         return redirection;
     }
-    let found =
-        PATHS
-            .iter()
-            .find_map(|(path, endpoint)| match request.path.strip_prefix(path)? {
-                "" => Some((*endpoint, "")),
-                rest => Some((
-                    *endpoint,
-                    rest.strip_prefix('/').filter(|name| !name.is_empty())?,
-                )),
-            });
     let not_found = || error(404, &[], "404 page not found");
     let not_allowed = || error(405, &[("allow", "GET")], "Method Not Allowed");
     let check_not_allowed = || {
@@ -89,7 +98,7 @@ pub(super) async fn handle_request(context: &Context, request: &HttpRequest) -> 
         not_allowed()
     };
     let is_get = &*request.method == "GET";
-    match found {
+    match find_endpoint(&request.path) {
         Some((Endpoint::Health, "")) if is_get => health(context, request).await,
         Some((Endpoint::Health, "")) => check_not_allowed(),
         Some((Endpoint::Checks { is_live }, name)) => match HealthCheck::find(is_live, name) {
@@ -108,10 +117,10 @@ pub(super) async fn handle_request(context: &Context, request: &HttpRequest) -> 
             let json = [("content-type", "application/json; charset=utf-8")];
             response(200, &json, context.registry.variables())
         }
-        Some((Endpoint::RevisionAt, time_ms)) => time_ms.parse().map_or_else(
-            |_| not_found(),
-            |time_ms| revision_at(context, time_ms, &request.query),
-        ),
+        Some((Endpoint::RevisionAt, time_ms)) => match time_ms.parse() {
+            Ok(time_ms) => revision_at(context, time_ms, &request.query),
+            Err(_) => not_found(),
+        },
         _ => not_found(),
     }
 }
@@ -137,11 +146,12 @@ fn revision_at(context: &Context, time_ms: u64, query: &str) -> HttpResponse {
     }
 }
 
+/// Answers a request to `/version`.
 fn version(context: &Context) -> HttpResponse {
     let view = &context.handles.view;
-    let or = |version: &str, unset: &str| {
+    let version_or = |version: &str, placeholder: &str| {
         if version.is_empty() {
-            unset.to_owned()
+            placeholder.to_owned()
         } else {
             version.to_owned()
         }
@@ -149,8 +159,8 @@ fn version(context: &Context) -> HttpResponse {
     let body = format!(
         r#"{{"etcdserver":"{}","etcdcluster":"{}","storage":"{}"}}"#,
         context.options.server_version,
-        or(&view.cluster_version(), "not_decided"),
-        or(&view.storage_version(), "unknown"),
+        version_or(&view.cluster_version(), "not_decided"),
+        version_or(&view.storage_version(), "unknown"),
     );
     response(200, &[("content-type", "application/json")], body)
 }
@@ -283,23 +293,22 @@ async fn run_checks(
     } else {
         Vec::new()
     };
-    let unknown = |name: &&String| !checks.iter().any(|check| check.name() == **name);
-    let unknown: Vec<String> = excluded
+    let unknown_names: Vec<String> = excluded
         .iter()
-        .filter(unknown)
-        .map(|n| format!("{n:?}"))
+        .filter(|name| !checks.iter().any(|check| check.name() == *name))
+        .map(|name| format!("{name:?}"))
         .collect();
-    if !unknown.is_empty() {
-        let mut names = unknown.join(",");
+    if !unknown_names.is_empty() {
+        let mut names = unknown_names.join(",");
         names.truncate(names.floor_char_boundary(UNKNOWN_CHECKS_MAX_BYTES));
         report_health(context, HealthReport::UnknownExcluded(names));
     }
     let mut lines = String::new();
     let mut is_ok = true;
-    for check in checks
-        .iter()
-        .filter(|c| !excluded.iter().any(|e| e == c.name()))
-    {
+    for check in checks {
+        if excluded.iter().any(|name| name == check.name()) {
+            continue;
+        }
         let result = run_check(context, *check).await;
         context.registry.count_check(*check, result.is_ok());
         match result {
@@ -326,6 +335,7 @@ async fn run_checks(
     response(200, &[PLAIN_TEXT, NO_SNIFF], lines + "ok\n")
 }
 
+/// Runs one check of `/livez` or `/readyz`. The error is the reason of its failure.
 async fn run_check(context: &Context, check: HealthCheck) -> Result<(), String> {
     match check {
         HealthCheck::LiveSerializableRead | HealthCheck::ReadySerializableRead => {

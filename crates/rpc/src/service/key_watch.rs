@@ -38,14 +38,21 @@ impl KeyWatch {
         loop {
             let mut responses = poll_fn(|cx| {
                 driver.register_waker(self.id, cx.waker());
-                let responses = Some(driver.take(self.id)).filter(|all| !all.is_empty());
-                responses.map_or(Poll::Pending, Poll::Ready)
+                let responses = driver.take(self.id);
+                if responses.is_empty() {
+                    Poll::Pending
+                } else {
+                    Poll::Ready(responses)
+                }
             })
             .await;
             if let Some(last) = responses.pop_if(|last| last.events.is_deferred()) {
                 Box::pin(self.read_deferred(last, &mut responses)).await;
             }
-            responses.retain(|response| !response.created || response.canceled);
+            responses.retain(|response| {
+                let only_confirms = response.created && !response.canceled;
+                !only_confirms
+            });
             if !responses.is_empty() {
                 return responses;
             }
@@ -60,15 +67,16 @@ impl KeyWatch {
         while let Some(response) = deferred {
             tokio::task::yield_now().await;
             let read = driver.read_deferred(self.id, response).await;
-            let Ok((ResponsePart::Messages(messages), rest)) = read else {
-                return out.push(WatchResponse {
+            let Ok((ResponsePart::Messages(messages), unfinished)) = read else {
+                out.push(WatchResponse {
                     watch_id,
                     canceled: true,
                     ..WatchResponse::default()
                 });
+                return;
             };
             out.extend(messages);
-            deferred = rest;
+            deferred = unfinished;
         }
     }
 }

@@ -123,8 +123,8 @@ pub(super) fn exceeds_quota(context: &Context, cost_bytes: i64) -> bool {
     !context.stores().quota.check_room(cost_bytes)
 }
 
-/// Proposes a request as the caller, if the limits of its prefixes allow it, once there is memory for a response of `size`, and turns its result into the response with
-/// `encode`.
+/// Proposes a request as the caller, and turns its result into the response with `encode`. First reserves memory for a response
+/// of `size`, and checks the limits of the request's prefixes.
 fn replicate(
     context: &Rc<Context>,
     call: &Call,
@@ -132,6 +132,7 @@ fn replicate(
     size: ResponseSize,
     encode: impl Fn(&Context, ApplyResult) -> Message + 'static,
 ) -> UnaryResponse {
+    // The fast path applies if neither the memory, nor the caller's identity, nor the limits need a wait.
     if let Some(memory) = size.try_reserve(call)
         && let Some(Ok(identity)) = context.try_identity(call)
         && let Some(admitted) = limits::try_admit(context, &request, &identity, true)
@@ -155,6 +156,7 @@ fn replicate(
             Ok(memory.attach_to(encode(&context, applied)))
         });
     }
+    // The slow path takes the same steps, and waits for each.
     let context = context.clone();
     let call = call.clone();
     UnaryResponse::later(async move {
@@ -204,6 +206,7 @@ pub(super) fn put(
     Ok(replicate_put(context, call, request))
 }
 
+/// Replicates a valid put, and encodes its response.
 fn replicate_put(context: &Rc<Context>, call: &Call, request: pb::PutRequest) -> UnaryResponse {
     let size = ResponseSize::of_put(&context.reader(), &request);
     replicate(

@@ -22,6 +22,7 @@ use crate::raft_client::unexpected_result_status;
 /// Most renewals of one stream that are in progress at once.
 const RENEWALS_MAX: usize = 1_024;
 
+/// Handles `LeaseGrant`: checks the quota and the permission, and replicates the request.
 pub(super) fn grant(
     context: &Rc<Context>,
     call: &Call,
@@ -53,6 +54,7 @@ pub(super) fn grant(
     }))
 }
 
+/// Handles `LeaseRevoke`. The caller is recorded as the author of the deletions.
 pub(super) fn revoke(
     context: &Rc<Context>,
     call: &Call,
@@ -88,7 +90,7 @@ pub(super) async fn keep_alive(
     mut inbound: RequestStream,
     outbound: ResponseSink,
 ) -> Result<(), Status> {
-    let failed = |is_send, status: Status| {
+    let record_failure = |is_send, status: Status| {
         if status.code() != Code::Canceled {
             let api = StreamApi::LeaseKeepAlive;
             context.metrics.stream_failed(api, is_send);
@@ -104,10 +106,10 @@ pub(super) async fn keep_alive(
             request = inbound.next(), if end.is_none() && renewals.len() < RENEWALS_MAX => match request {
                 Ok(Some(body)) => renewals.push_back(answer_keep_alive(&context, &call, body)),
                 Ok(None) => end = Some(Ok(())),
-                Err(status) => end = Some(Err(failed(false, status))),
+                Err(status) => end = Some(Err(record_failure(false, status))),
             },
             Some(response) = renewals.next() => {
-                outbound.send(response?).await.map_err(|e| failed(true, e))?;
+                outbound.send(response?).await.map_err(|status| record_failure(true, status))?;
             }
             else => return end.unwrap_or(Ok(())),
         }
@@ -162,7 +164,7 @@ async fn renew(context: &Context, id: LeaseId) -> Result<i64, Status> {
             SubmitResult::LeaseRenewed { ttl_s } => Ok(ttl_s),
             other => Err(other),
         },
-        |leader, to, left| leader.renew_lease(to, id, left),
+        |client, leader, timeout| client.renew_lease(leader, id, timeout),
         true,
     );
     // An error of the leader means that the lease does not exist: after other errors the request was repeated.
@@ -190,7 +192,7 @@ async fn query_time_to_live(
             }),
             other => Err(other),
         },
-        |leader, to, left| leader.time_to_live(to, id, keys, left),
+        |client, leader, timeout| client.time_to_live(leader, id, keys, timeout),
         true,
     );
     Ok(response.await?.unwrap_or(LeaseTime {
@@ -199,6 +201,7 @@ async fn query_time_to_live(
     }))
 }
 
+/// Handles `LeaseTimeToLive`. To list the keys of the lease, the caller must be allowed to read them.
 pub(super) fn time_to_live(
     context: &Rc<Context>,
     call: Call,

@@ -28,7 +28,9 @@ pub(super) fn active(context: &Context) -> Option<&Limiter> {
     Some(&**context.limiter.as_ref()?).filter(|limiter| limiter.is_active())
 }
 
-/// Decides about a write. Returns `None` if it `may_wait` for the guard, and must. The ticket must be kept until the write has its result.
+/// Checks a write against the limits of its prefixes. The ticket must be kept until the write has its result.
+///
+/// Returns `None` if the quota guard has not decided yet, which happens only with `may_wait`.
 pub(super) fn try_admit(
     context: &Context,
     request: &Request,
@@ -45,16 +47,17 @@ pub(super) fn try_admit(
                 .authorize(identity, Stage::Apply, &request.operation(), |_| Vec::new())
                 .is_ok()
     };
-    match with_stores(context, |stores| {
+    let decision = with_stores(context, |stores| {
         limiter.admit(context.now_ms(), stores, request, may_wait, is_permitted)
-    }) {
+    });
+    match decision {
         Ok(ticket) => Some(Ok(ticket)),
         Err(Denial::Refused(text)) => Some(Err(Status::new(Code::ResourceExhausted, text))),
         Err(Denial::Undecided) => None,
     }
 }
 
-/// Does the same, and waits for the guard.
+/// Checks a write as [`try_admit`] does, and waits a limited time for the quota guard to decide.
 pub(super) async fn admit(
     context: &Context,
     request: &Request,
@@ -62,7 +65,8 @@ pub(super) async fn admit(
 ) -> Result<Ticket, Status> {
     let mut polls = 0;
     loop {
-        if let Some(decided) = try_admit(context, request, identity, polls < GUARD_POLLS_MAX) {
+        let may_wait = polls < GUARD_POLLS_MAX;
+        if let Some(decided) = try_admit(context, request, identity, may_wait) {
             return decided;
         }
         polls += 1;
@@ -72,29 +76,29 @@ pub(super) async fn admit(
 
 /// Returns the prefixes with limits that overlap a prefix, the fullest first.
 pub(super) fn report(context: &Context, prefix: &[u8]) -> Vec<Limited> {
-    let report = |limiter: &Limiter| {
-        with_stores(context, |stores| {
-            limiter.report(context.now_ms(), stores, prefix)
-        })
+    let Some(limiter) = &context.limiter else {
+        return Vec::new();
     };
-    context
-        .limiter
-        .as_ref()
-        .map_or_else(Vec::new, |limiter| report(limiter))
+    with_stores(context, |stores| {
+        limiter.report(context.now_ms(), stores, prefix)
+    })
 }
 
-/// Does the same for a prefix with its sizes. For all keys, it includes the prefixes that the guard would name.
+/// Returns the rows of [`report`]. For the empty prefix, replaces those of the quota guard by the prefixes that it would block
+/// according to `sizes`.
 pub(super) fn report_with_prediction(
     context: &Context,
     prefix: &[u8],
     sizes: &Node,
 ) -> Vec<Limited> {
     let mut rows = report(context, prefix);
-    if let Some(limiter) = context.limiter.as_ref().filter(|_| prefix.is_empty()) {
+    if let Some(limiter) = &context.limiter
+        && prefix.is_empty()
+    {
         rows.retain(|row| row.rule != GUARD_RULE);
-        rows.extend(with_stores(context, |stores| {
-            limiter.predict(stores, sizes)
-        }));
+        let predicted = with_stores(context, |stores| limiter.predict(stores, sizes));
+        rows.extend(predicted);
+        // Reached limits come first.
         rows.sort_by_key(|row| row.reached.is_none());
     }
     rows

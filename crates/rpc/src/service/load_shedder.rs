@@ -30,14 +30,14 @@ struct AdmissionFilter {
 /// Creates a shedder, or returns `None` if the thread is not overloaded. Also returns `None` without a leader, since
 /// clients change to another member only if their calls fail for that reason.
 pub(super) fn during_overload(context: &Rc<Context>) -> Option<LoadShedder> {
-    let applies = context.raft_client.is_overloaded() && context.handles.view.leader().0 != 0;
-    applies.then(|| {
-        context.raft_client.set_time(Instant::now());
-        LoadShedder::new(AdmissionFilter {
-            context: context.clone(),
-            passed: PassedWrites::default(),
-        })
-    })
+    if !context.raft_client.is_overloaded() || context.handles.view.leader().0 == 0 {
+        return None;
+    }
+    context.raft_client.set_time(Instant::now());
+    Some(LoadShedder::new(AdmissionFilter {
+        context: context.clone(),
+        passed: PassedWrites::default(),
+    }))
 }
 
 impl WriteFilter for AdmissionFilter {
@@ -45,24 +45,26 @@ impl WriteFilter for AdmissionFilter {
         Some(self.context.try_identity(call)?.ok()?.username)
     }
 
+    /// Returns true if `message` is a write that admission would refuse. It still counts in the traffic statistics.
     fn try_refuse(&mut self, call: &Call, user: &str, method: Method, message: &[u8]) -> bool {
-        key_of_write(method, message).is_some_and(|key| {
-            let write = WriteSource {
-                origin: call.origin(),
-                user,
-                key: &key,
+        let Some(key) = key_of_write(method, message) else {
+            return false;
+        };
+        let write = WriteSource {
+            origin: call.origin(),
+            user,
+            key: &key,
+        };
+        let is_shed = self.context.raft_client.try_shed(&write, &mut self.passed);
+        if is_shed {
+            let counts = Counts {
+                writes: 1.0,
+                bytes: amount(message.len()),
+                ..Counts::default()
             };
-            let is_shed = self.context.raft_client.try_shed(&write, &mut self.passed);
-            if is_shed {
-                let counts = Counts {
-                    writes: 1.0,
-                    bytes: amount(message.len()),
-                    ..Counts::default()
-                };
-                count_traffic(&self.context, call, &[(&key, &[])], counts);
-            }
-            is_shed
-        })
+            count_traffic(&self.context, call, &[(&key, &[])], counts);
+        }
+        is_shed
     }
 }
 

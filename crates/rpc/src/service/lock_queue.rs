@@ -111,9 +111,11 @@ impl Caller {
         let response = self.with_current_permissions(attempt).await?;
         let reads = &self.context.file_reads;
         let origin = self.call.origin();
-        let wire = match response.has_remainder() {
-            true => reads.run(origin, move || response.to_wire()).await?,
-            false => response.to_wire(),
+        let wire = if response.has_remainder() {
+            // The rest of the response must be read from the store, which may block.
+            reads.run(origin, move || response.to_wire()).await?
+        } else {
+            response.to_wire()
         };
         decode(wire.slice(PREFIX_BYTES..))
     }
@@ -183,7 +185,9 @@ impl Caller {
         value: Bytes,
     ) -> Result<Added, Status> {
         let add = queue.add(lease, value);
-        let response = self.verify_with(async |own| own.txn(&add).await).await?;
+        let response = self
+            .verify_with(async |caller| caller.txn(&add).await)
+            .await?;
         Ok(queue.added(lease, &response))
     }
 
@@ -203,6 +207,7 @@ impl Caller {
             result = self.wait_for_position(queue, entry) => result,
             () = self.context.stopping() => Err(Status::STOPPED),
         };
+        // The caller has not gone away, so the guard is disarmed.
         delete_on_drop.0 = None;
         if result.is_err() {
             self.leave_queue(entry).await;
@@ -225,9 +230,12 @@ impl Caller {
         tokio::task::spawn_local(async move {
             // The caller may keep its lease, so the key must not stay because of an overload. After any other failure
             // it is deleted with its lease.
-            let refusal = Status::REQUEST_TOO_MANY_REQUESTS;
-            let is_refused = |status: Status| status.message() == refusal.message();
-            while root.txn(&delete).await.is_err_and(is_refused) && root.context.is_serving() {
+            let overload = Status::REQUEST_TOO_MANY_REQUESTS;
+            while let Err(status) = root.txn(&delete).await {
+                // `txn` has replaced the code, so only the text identifies the error.
+                if status.message() != overload.message() || !root.context.is_serving() {
+                    return;
+                }
                 tokio::time::sleep(RETRY_DELAY).await;
             }
         })
@@ -242,8 +250,8 @@ impl Caller {
     ) -> Result<Option<pb::ResponseHeader>, Status> {
         let find = queue.find(entry);
         loop {
-            let found = self.read_until_served(kv::txn, &find).await?;
-            let (older, revision) = match entry.position(&found) {
+            let response = self.read_until_served(kv::txn, &find).await?;
+            let (older, revision) = match entry.position(&response) {
                 Position::First(header) => return Ok(Some(header)),
                 Position::Deleted => return Ok(None),
                 Position::Behind { key, revision } => (key, revision),

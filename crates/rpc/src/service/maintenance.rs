@@ -24,6 +24,7 @@ const DAMAGE_WARNING: &str =
 /// Free space below which a status has [`DISK_WARNING`].
 const DISK_ROOM_BYTES_MIN: u64 = 16 << 20;
 
+/// Handles `Alarm`. All its actions go through the log.
 pub(super) fn alarm(
     context: &Rc<Context>,
     call: &Call,
@@ -49,29 +50,34 @@ pub(super) fn alarm(
     }))
 }
 
+/// Handles `Status`. Extra fields in the request select Quorate's extensions: the status with warnings, or the scrubber's
+/// status, optionally after starting a round.
 pub(super) fn status(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryResponse {
     let WarningsRequest { wants_warnings } =
         prost::Message::decode(body.clone()).unwrap_or_default();
-    let scrub: ScrubRequest = prost::Message::decode(body).unwrap_or_default();
+    let scrub_request: ScrubRequest = prost::Message::decode(body).unwrap_or_default();
     let context = context.clone();
     let call = call.clone();
     UnaryResponse::later(async move {
         let identity = context.identity(&call).await?;
-        let Some(begins) = scrub.begins else {
-            context.authorize(&identity, &Operation::Status)?;
-            return Ok(match wants_warnings {
-                true => context.encode(&warned_status_of(&context)),
-                false => context.encode(&status_of(&context)),
-            });
-        };
-        context.authorize(&identity, &Operation::Maintenance)?;
-        let mut status = context.handles.view.scrub();
-        status.is_busy |= begins;
-        let status = Some(status.clone());
-        Ok(Message::encode(&ScrubResponse { status }))
+        if let Some(starts_round) = scrub_request.begins {
+            context.authorize(&identity, &Operation::Maintenance)?;
+            let mut scrub_status = context.handles.view.scrub();
+            // Setting this flag requests a round.
+            scrub_status.is_busy |= starts_round;
+            let status = Some(scrub_status.clone());
+            return Ok(Message::encode(&ScrubResponse { status }));
+        }
+        context.authorize(&identity, &Operation::Status)?;
+        if wants_warnings {
+            Ok(context.encode(&warned_status_of(&context)))
+        } else {
+            Ok(context.encode(&status_of(&context)))
+        }
     })
 }
 
+/// Returns the member's status, with a warning for each condition that needs an operator's attention.
 pub(super) fn warned_status_of(context: &Context) -> WarnedStatus {
     let view = &context.handles.view;
     let is_full = view
@@ -86,22 +92,21 @@ pub(super) fn warned_status_of(context: &Context) -> WarnedStatus {
         (is_damaged, DAMAGE_WARNING),
         (view.disk_room() < DISK_ROOM_BYTES_MIN, DISK_WARNING),
     ];
-    let found = conditions
-        .into_iter()
-        .filter_map(|(is_found, text)| is_found.then_some(text));
-    WarnedStatus {
-        status: status_of(context),
-        warnings: found
-            .map(str::to_owned)
-            .chain(view.backup_warning())
-            .chain(
-                view.suspension()
-                    .map(|cause| format!("{LOST_FILES}: {cause}")),
-            )
-            .collect(),
+    let status = status_of(context);
+    let mut warnings = Vec::new();
+    for (applies, text) in conditions {
+        if applies {
+            warnings.push(text.to_owned());
+        }
     }
+    warnings.extend(view.backup_warning());
+    if let Some(cause) = view.suspension() {
+        warnings.push(format!("{LOST_FILES}: {cause}"));
+    }
+    WarnedStatus { status, warnings }
 }
 
+/// Returns etcd's response to `Status`. Its errors name a missing leader and the active alarms.
 pub(super) fn status_of(context: &Context) -> pb::StatusResponse {
     let view = &context.handles.view;
     let sizes = context.stores().backend.sizes();
@@ -142,6 +147,7 @@ fn to_i64(bytes: u64) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }
 
+/// Handles `Hash`: hashes the whole database on the blocking pool.
 pub(super) fn hash(context: &Rc<Context>, call: &Call) -> UnaryResponse {
     let context = context.clone();
     let call = call.clone();
@@ -160,6 +166,7 @@ pub(super) fn hash(context: &Rc<Context>, call: &Call) -> UnaryResponse {
     })
 }
 
+/// Handles `HashKV`: hashes the key-values up to a revision on the blocking pool.
 pub(super) fn hash_kv(
     context: &Rc<Context>,
     call: &Call,
@@ -202,6 +209,7 @@ async fn wait_for_compaction(context: &Context, revision: i64) {
     }
 }
 
+/// Handles `MoveLeader`: transfers the leadership to another member.
 pub(super) fn move_leader(
     context: &Rc<Context>,
     call: &Call,
@@ -228,6 +236,7 @@ pub(super) fn move_leader(
     }))
 }
 
+/// Handles `Downgrade`. The response has the cluster version from before the request.
 pub(super) fn downgrade(
     context: &Rc<Context>,
     call: Call,
@@ -245,7 +254,7 @@ pub(super) fn downgrade(
             Ok(Wire::Cancel) => DowngradeAction::Cancel,
             Err(_) => return Err(Status::new(Code::Unknown, "etcdserver: unknown method")),
         };
-        let before = context.handles.view.cluster_version();
+        let version_before = context.handles.view.cluster_version();
         let submit = |token| Submission::Downgrade {
             token,
             action,
@@ -254,7 +263,7 @@ pub(super) fn downgrade(
         match context.raft_client.submit(submit).await {
             SubmitResult::Done => Ok(context.encode(&pb::DowngradeResponse {
                 header: Some(context.header_now()),
-                version: major_minor(&before),
+                version: major_minor(&version_before),
             })),
             other => Err(unexpected_result_status(other)),
         }

@@ -150,22 +150,27 @@ impl Services {
     /// the gRPC method that it calls, or else with itself.
     #[doc(hidden)]
     pub fn paths() -> Vec<(String, String)> {
-        let grpc = Method::ALL.iter().map(|method| method.path());
-        let own = grpc
+        let grpc_paths = Method::ALL.iter().map(|method| method.path());
+        let direct_paths = grpc_paths
             .chain(InsightMethod::ALL.map(|(path, _)| path))
             .chain(http_endpoints::PATHS.map(|(path, _)| path))
-            .chain(v2::PATHS.map(|(path, _)| path))
-            .map(str::to_owned);
+            .chain(v2::PATHS.map(|(path, _)| path));
+        let mut paths = Vec::new();
+        let mut add_direct = |path: String| paths.push((path.clone(), path));
+        for path in direct_paths {
+            add_direct(path.to_owned());
+        }
         #[cfg(feature = "console")]
-        let own = own.chain([quorate_console::PATH.to_owned()]).chain(
-            quorate_console::CALLS.map(|(name, _)| format!("{}api/{name}", quorate_console::PATH)),
-        );
-        let gateway = quorate_frontend::gateway::ROUTES.iter();
-        let gateway =
-            gateway.map(|(path, method)| (format!("/v3/{path}"), method.path().to_owned()));
-        own.map(|path| (path.clone(), path))
-            .chain(gateway)
-            .collect()
+        {
+            add_direct(quorate_console::PATH.to_owned());
+            for (name, _) in quorate_console::CALLS {
+                add_direct(format!("{}api/{name}", quorate_console::PATH));
+            }
+        }
+        for (path, method) in quorate_frontend::gateway::ROUTES.iter() {
+            paths.push((format!("/v3/{path}"), method.path().to_owned()));
+        }
+        paths
     }
 }
 
@@ -291,14 +296,14 @@ impl Service for Services {
     ) -> LocalBoxFuture<Result<(), Status>> {
         let admitted = admit(&self.context, method, &mut call, true, &Bytes::new());
         let context = self.context.clone();
-        let has_leader = call.metadata.has_leader;
+        let requires_leader = call.metadata.has_leader;
         Box::pin(async move {
             admitted?;
             let served = serve_stream(context.clone(), method, call, inbound, outbound);
             tokio::select! {
                 biased;
                 end = served => end,
-                () = context.wait_for_leader_loss(), if has_leader => Err(Status::NO_LEADER),
+                () = context.wait_for_leader_loss(), if requires_leader => Err(Status::NO_LEADER),
             }
         })
     }

@@ -37,20 +37,21 @@ pub(super) fn content_type(accept: &str) -> &'static str {
         .map(Clause::parse)
         .collect();
     clauses.sort_by(|a, b| b.quality.total_cmp(&a.quality));
-    let mut escaping = DEFAULT_ESCAPING;
+    // The last known scheme wins, among the clauses up to the first one that accepts the text format.
+    let (_, mut content_type) = ESCAPINGS[DEFAULT_ESCAPING];
     for clause in clauses {
-        if let Some(known) = clause
-            .escaping
-            .and_then(|name| ESCAPINGS.iter().position(|(known, _)| *known == name))
-        {
-            escaping = known;
+        let scheme = ESCAPINGS
+            .iter()
+            .find(|(name, _)| clause.escaping == Some(*name));
+        if let Some((_, scheme_content_type)) = scheme {
+            content_type = scheme_content_type;
         }
         let is_text = clause.kind == "text/plain";
         if is_text && matches!(clause.version, None | Some("0.0.4" | "")) {
             break;
         }
     }
-    ESCAPINGS[escaping].1
+    content_type
 }
 
 struct Clause<'a> {
@@ -61,6 +62,7 @@ struct Clause<'a> {
 }
 
 impl<'a> Clause<'a> {
+    /// Parses one clause of an `Accept` field, such as `text/plain;version=0.0.4;q=0.5`.
     fn parse(text: &'a str) -> Self {
         let mut parts = text.split(';').map(str::trim);
         let kind = parts.next().unwrap_or("");

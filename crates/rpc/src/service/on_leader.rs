@@ -17,38 +17,39 @@ const FORWARD_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// Runs a request on this member, or on the leader if that is another one, until it succeeds or its time is over. The
 /// inner error is the leader's rejection of a forwarded request.
 ///
-/// `ask` creates the submission for the raft loop, and `read` extracts the response from the result. If another member
+/// `submission` creates the submission for the raft loop, and `extract` takes the response from the result. If another member
 /// leads, `forward` sends the request to it. If `may_repeat` is true, the request goes to a new leader while the old
 /// one may still respond.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/v3_server.go LeaseRenew, leaseTimeToLive.
 pub(super) async fn run_on_leader<T>(
     context: &Context,
-    ask: impl Fn(Token) -> Submission,
-    read: impl Fn(SubmitResult) -> Result<T, SubmitResult>,
+    submission: impl Fn(Token) -> Submission,
+    extract: impl Fn(SubmitResult) -> Result<T, SubmitResult>,
     forward: impl Fn(&dyn LeaderClient, MemberId, Duration) -> LeaderFuture<T>,
     may_repeat: bool,
 ) -> Result<Result<T, LeaderError>, Status> {
-    let ends_ms = context.now_ms() + context.request_timeout_ms();
-    let left = || Duration::from_millis(ends_ms.saturating_sub(context.now_ms()));
+    let deadline_ms = context.now_ms() + context.request_timeout_ms();
+    let time_left = || Duration::from_millis(deadline_ms.saturating_sub(context.now_ms()));
     loop {
-        let submitted = context.raft_client.submit(&ask);
-        let outcome = match may_repeat {
+        let submitted = context.raft_client.submit(&submission);
+        let outcome = if may_repeat {
             // A new leader may have to wait for other members, so the remaining time limits this too.
-            true => tokio::time::timeout(left(), submitted)
+            tokio::time::timeout(time_left(), submitted)
                 .await
-                .map_err(|_| timeout_status(context.handles.view.leader()))?,
-            false => submitted.await,
+                .map_err(|_| timeout_status(context.handles.view.leader()))?
+        } else {
+            submitted.await
         };
-        let leader = match read(outcome) {
+        let leader = match extract(outcome) {
             Ok(answer) => return Ok(Ok(answer)),
             Err(SubmitResult::Failed(Error::NotLeader { leader })) => leader,
             Err(other) => return Err(unexpected_result_status(other)),
         };
-        if left().is_zero() {
+        if time_left().is_zero() {
             return Err(timeout_status(leader));
         }
-        let send = |client: &dyn LeaderClient| forward(client, leader, left());
+        let send = |client: &dyn LeaderClient| forward(client, leader, time_left());
         // The box keeps the future small for the requests that this member answers.
         if let Some(answer) = Box::pin(try_forward(context, leader, send, may_repeat)).await {
             return Ok(answer);
@@ -93,8 +94,8 @@ async fn try_forward<T>(
 async fn wait_for_new_leader(context: &Context, leader: MemberId) {
     loop {
         tokio::time::sleep(FORWARD_RETRY_INTERVAL).await;
-        let now = context.handles.view.leader();
-        if now.0 != 0 && now != leader {
+        let current = context.handles.view.leader();
+        if current.0 != 0 && current != leader {
             return;
         }
     }

@@ -29,6 +29,7 @@ pub(super) async fn serve(
         .await
 }
 
+/// Validates and authorizes the request in `body`, and sends its chunks.
 async fn send(
     context: Rc<Context>,
     call: Call,
@@ -49,26 +50,30 @@ async fn send(
     let read_on_pool = async |mut stream: RangeStream| {
         let pool = context.pool(&call);
         let view = context.handles.view.clone();
-        let mut keys = 0;
+        let mut key_count = 0;
         let read = move || {
-            let piece = read_next_chunk(&mut stream, &view, &mut keys);
-            ((stream, keys), piece)
+            let chunk = read_next_chunk(&mut stream, &view, &mut key_count);
+            ((stream, key_count), chunk)
         };
         pool.read_chunk(options.chunk_bytes.saturating_mul(2), read)
             .await
     };
     // The first chunk has few keys, so it is read on this thread if it is in memory.
     let mut stream = context.reader().range_stream(&request, options)?;
-    let mut keys = 0;
-    let first = read_next_chunk(&mut stream, &context.handles.view, &mut keys);
-    let ((mut stream, mut keys), mut chunk) = match first {
-        Err(error) if error.would_block() => read_on_pool(stream.into_blocking()).await?,
-        first => ((stream.into_blocking(), keys), first?),
-    };
+    let mut key_count = 0;
+    let first_chunk = read_next_chunk(&mut stream, &context.handles.view, &mut key_count);
+    // All further reads run on the pool, and may wait for the disk.
+    stream = stream.into_blocking();
+    let mut chunk;
+    if matches!(&first_chunk, Err(error) if error.would_block()) {
+        ((stream, key_count), chunk) = read_on_pool(stream).await?;
+    } else {
+        chunk = first_chunk?;
+    }
     while let Some(message) = chunk {
         let counts = Counts {
             bytes: amount(message.wire_len()),
-            scanned: amount(keys),
+            scanned: amount(key_count),
             ..Counts::default()
         };
         count_traffic(
@@ -83,26 +88,27 @@ async fn send(
         if stream.has_ended() {
             break;
         }
-        ((stream, keys), chunk) = read_on_pool(stream).await?;
+        ((stream, key_count), chunk) = read_on_pool(stream).await?;
     }
     Ok(context.auth().recheck(&identity)?)
 }
 
-/// Reads and encodes the next chunk of a streamed range, and sets the number of its `keys`. Returns `None` after the last.
+/// Reads and encodes the next chunk of a streamed range, and sets its `key_count`. Returns `None` after the last.
 fn read_next_chunk(
     stream: &mut RangeStream,
     view: &MemberStatus,
-    keys: &mut usize,
+    key_count: &mut usize,
 ) -> Result<Option<Message>, Error> {
     let Some(chunk) = stream.next_chunk()? else {
         return Ok(None);
     };
-    let header = chunk.end.map(|end| Header::new(view, end.revision));
-    let last = chunk
-        .end
-        .as_ref()
-        .zip(header.as_ref())
-        .map(|(end, header)| (header, end.more, end.count));
-    *keys = chunk.kvs.len();
-    Ok(Some(encode::range_chunk(last, &chunk.kvs)))
+    *key_count = chunk.kvs.len();
+    let message = match chunk.end {
+        Some(end) => {
+            let header = Header::new(view, end.revision);
+            encode::range_chunk(Some((&header, end.more, end.count)), &chunk.kvs)
+        }
+        None => encode::range_chunk(None, &chunk.kvs),
+    };
+    Ok(Some(message))
 }

@@ -29,7 +29,8 @@ pub(super) fn record_range(
         ..OpCounts::default()
     };
     let (ranges, is_txn) = counts_of(work);
-    if !metrics.record_read(ReadKind::Range, result.is_ok(), took, ranges, is_txn) {
+    let is_slow = metrics.record_read(ReadKind::Range, result.is_ok(), took, ranges, is_txn);
+    if !is_slow {
         return result.map(|(answer, _)| answer);
     }
     let result = result.map(|(answer, kvs)| {
@@ -56,9 +57,10 @@ pub(super) fn record_txn(
     result: Result<(Message, (OpCounts, usize)), Status>,
 ) -> Result<Message, Status> {
     let took = begun.elapsed();
-    let work = result
-        .as_ref()
-        .map_or_else(|_| OpCounts::default(), |(_, (work, _))| *work);
+    let work = match &result {
+        Ok((_response, (work, _response_count))) => *work,
+        Err(_) => OpCounts::default(),
+    };
     let (ranges, is_txn) = counts_of(work);
     let is_slow = context
         .metrics

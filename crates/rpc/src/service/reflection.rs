@@ -1,7 +1,7 @@
 //! gRPC server reflection, versions v1 and v1alpha: lists the services and their descriptors.
 //!
 //! Differs from etcd: etcd does not offer reflection.
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::OnceLock;
 
 use bytes::Bytes;
@@ -88,6 +88,7 @@ impl Index {
         index
     }
 
+    /// Records `file` as the source of the full names of its messages, enums, services and methods.
     fn add_symbols(&mut self, file: &File) {
         let mut symbols = Vec::new();
         let scope = if file.package.is_empty() {
@@ -98,61 +99,56 @@ impl Index {
         for message in &file.message_type {
             message.collect_symbols(&scope, &mut symbols);
         }
-        symbols.extend(file.enum_type.iter().map(|e| format!("{scope}{}", e.name)));
+        for enum_type in &file.enum_type {
+            symbols.push(format!("{scope}{}", enum_type.name));
+        }
         for service in &file.service {
             symbols.push(format!("{scope}{}", service.name));
-            symbols.extend(
-                service
-                    .method
-                    .iter()
-                    .map(|m| format!("{scope}{}.{}", service.name, m.name)),
-            );
+            for method in &service.method {
+                symbols.push(format!("{scope}{}.{}", service.name, method.name));
+            }
         }
-        self.symbols.extend(
-            symbols
-                .into_iter()
-                .map(|symbol| (symbol, file.name.clone())),
-        );
+        for symbol in symbols {
+            self.symbols.insert(symbol, file.name.clone());
+        }
     }
 
     /// Returns the encoded descriptors of a file and of all its known dependencies, the file first. Returns `None` for
     /// an unknown file.
     fn with_dependencies(&self, name: &str) -> Option<Vec<Bytes>> {
-        let mut order = vec![name];
+        if !self.files.contains_key(name) {
+            return None;
+        }
+        let mut queue = VecDeque::from([name]);
         let mut seen = BTreeSet::from([name]);
-        let mut out = Vec::new();
-        let mut at = 0;
-        while let Some(name) = order.get(at) {
-            at += 1;
-            // A dependency that is not in the set is left out, and the client must know it. The requested file must
-            // exist.
-            let Some((bytes, dependencies)) = self.files.get(*name) else {
+        let mut descriptors = Vec::new();
+        while let Some(name) = queue.pop_front() {
+            // A dependency that is not in the set is left out, and the client must know it.
+            let Some((bytes, dependencies)) = self.files.get(name) else {
                 continue;
             };
-            out.push(bytes.clone());
-            order.extend(
-                dependencies
-                    .iter()
-                    .map(String::as_str)
-                    .filter(|d| seen.insert(d)),
-            );
+            descriptors.push(bytes.clone());
+            for dependency in dependencies {
+                let is_new = seen.insert(dependency);
+                if is_new {
+                    queue.push_back(dependency);
+                }
+            }
         }
-        self.files.contains_key(name).then_some(out)
+        Some(descriptors)
     }
 }
 
 impl MessageType {
+    /// Appends the full names of this message, its fields and its nested types. `scope` is empty or ends with a dot.
     fn collect_symbols(&self, scope: &str, symbols: &mut Vec<String>) {
         let name = format!("{scope}{}", self.name);
-        let inner = format!("{name}.");
-        symbols.extend(
-            self.field
-                .iter()
-                .chain(&self.enum_type)
-                .map(|n| format!("{inner}{}", n.name)),
-        );
+        let inner_scope = format!("{name}.");
+        for item in self.field.iter().chain(&self.enum_type) {
+            symbols.push(format!("{inner_scope}{}", item.name));
+        }
         for nested in &self.nested_type {
-            nested.collect_symbols(&inner, symbols);
+            nested.collect_symbols(&inner_scope, symbols);
         }
         symbols.push(name);
     }
@@ -178,6 +174,7 @@ enum Reply {
     Error(Status),
 }
 
+/// Answers a reflection request from the program's own descriptors.
 fn reply(question: Question) -> Reply {
     let index = Index::get();
     let not_found = |what: &str, name: &str| {

@@ -48,9 +48,14 @@ impl Body for LargeBody {
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let bytes = &mut self.get_mut().0;
         // The part is copied, so that the last ones do not keep the whole body in memory.
-        let part = Bytes::copy_from_slice(&bytes.chunk()[..bytes.chunk().len().min(PART_BYTES)]);
-        bytes.advance(part.len());
-        Poll::Ready((!part.is_empty()).then(|| Ok(Frame::data(part))))
+        let chunk = bytes.chunk();
+        let part_len = chunk.len().min(PART_BYTES);
+        let part = Bytes::copy_from_slice(&chunk[..part_len]);
+        bytes.advance(part_len);
+        if part.is_empty() {
+            return Poll::Ready(None);
+        }
+        Poll::Ready(Some(Ok(Frame::data(part))))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -35,7 +35,11 @@ pub trait ShadowLink: Send + Sync {
 pub(super) fn is_served(method: Method, body: &Bytes) -> bool {
     use Method as M;
     match method {
-        M::KvTxn => !decode_ref::<TxnRequest>(body).is_ok_and(|txn| !is_read_only(&txn)),
+        M::KvTxn => match decode_ref::<TxnRequest>(body) {
+            Ok(txn) => is_read_only(&txn),
+            // The handler reports the malformed request.
+            Err(_) => true,
+        },
         M::MaintenanceAlarm => decode_ref::<AlarmRequest>(body)
             .is_ok_and(|alarm| alarm.action == i32::from(AlarmAction::Get)),
         M::KvRange | M::KvRangeStream | M::WatchWatch | M::ElectionLeader | M::ElectionObserve => {

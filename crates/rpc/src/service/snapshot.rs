@@ -52,29 +52,30 @@ pub(super) async fn serve(
         .map(|header| context.whole_header(header.revision));
     let txn = context.handles.live.backend().read();
     let mut sizer = BboltSizer::new(txn.map_err(|e| image_error_status(e.into()))?);
+    // The first pass measures the image, because each message carries the number of remaining bytes.
     loop {
-        let (next, more) = background
+        let (returned_sizer, has_more) = background
             .run_step(&mut throttle, sizer, BboltSizer::step)
             .await?;
-        sizer = next;
-        if !more.map_err(image_error_status)? {
+        sizer = returned_sizer;
+        if !has_more.map_err(image_error_status)? {
             break;
         }
     }
     let begin = move || OutgoingSnapshot::new(sizer, header);
-    let sending = context.file_reads.run(call.origin(), begin);
-    let mut sending = sending.await?.map_err(image_error_status)?;
-    while sending.remaining > 0 {
-        let (next, chunks) = background
-            .run_step(&mut throttle, sending, OutgoingSnapshot::step)
+    let snapshot = context.file_reads.run(call.origin(), begin).await?;
+    let mut snapshot = snapshot.map_err(image_error_status)?;
+    while snapshot.remaining > 0 {
+        let (returned_snapshot, chunks) = background
+            .run_step(&mut throttle, snapshot, OutgoingSnapshot::step)
             .await?;
-        sending = next;
+        snapshot = returned_snapshot;
         for chunk in chunks? {
             outbound.send(chunk).await?;
         }
     }
-    let hash = std::mem::take(&mut sending.hash).finish();
-    let last = sending.message(Bytes::copy_from_slice(&hash));
+    let hash = std::mem::take(&mut snapshot.hash).finish();
+    let last = snapshot.message(Bytes::copy_from_slice(&hash));
     outbound.send(last).await?;
     context.registry.maintenance().snapshot_written(begun);
     Ok(())
@@ -96,8 +97,8 @@ impl OutgoingSnapshot {
     fn step(&mut self) -> Result<Vec<Message>, Status> {
         let mut chunks = Vec::new();
         while self.remaining > 0 && chunks.len() < CHUNKS_MAX {
-            let bytes =
-                usize::try_from(self.remaining).map_or(CHUNK_BYTES, |all| all.min(CHUNK_BYTES));
+            let remaining = usize::try_from(self.remaining).unwrap_or(usize::MAX);
+            let bytes = remaining.min(CHUNK_BYTES);
             let mut blob = vec![0; bytes];
             let read = self.image.read_exact(&mut blob);
             read.map_err(|e| Status::new(Code::Unknown, e.to_string()))?;
@@ -108,6 +109,7 @@ impl OutgoingSnapshot {
         Ok(chunks)
     }
 
+    /// Encodes a `SnapshotResponse` with `blob`, and with the number of image bytes that follow it.
     fn message(&self, blob: Bytes) -> Message {
         let response = pb::SnapshotResponse {
             header: self.header.map(|header| header.public),

@@ -123,27 +123,34 @@ impl Stream {
             .register_waker(self.id, cx.waker());
         for _ in 0..ITERATIONS_MAX {
             let may_send = self.may_send(cx, outbound);
-            let sent =
-                may_send && self.deferred.borrow().is_none() && self.send_queued(outbound)?;
+            // Queued responses wait until a large one has been sent completely.
+            let mut has_sent = false;
+            if may_send && self.deferred.borrow().is_none() {
+                has_sent = self.send_queued(outbound)?;
+            }
+            // Requests are read only while the hub has room for their responses.
             let has_room = self.context.watch_driver.hub.borrow().has_room(self.id);
             if !*is_ended && has_room {
-                match inbound
+                let next_request = inbound
                     .poll_next(cx)
-                    .map_err(|status| self.record_failure(false, status))?
-                {
+                    .map_err(|status| self.record_failure(false, status))?;
+                match next_request {
                     Poll::Ready(Some(request)) => return Poll::Ready(Ok(Work::Request(request))),
                     Poll::Ready(None) => *is_ended = true,
                     Poll::Pending => {}
                 }
             }
-            if !sent {
-                let deferred = self.deferred.borrow_mut().take_if(|_| may_send);
-                return deferred.map_or(Poll::Pending, |one| Poll::Ready(Ok(Work::Deferred(one))));
+            if !has_sent {
+                if may_send && let Some(response) = self.deferred.take() {
+                    return Poll::Ready(Ok(Work::Deferred(response)));
+                }
+                return Poll::Pending;
             }
         }
         Poll::Ready(Ok(Work::Yield))
     }
 
+    /// Returns true if the stream does not pause, and its client has room. Otherwise registers the task to be woken.
     fn may_send(&self, cx: &mut task::Context<'_>, outbound: &ResponseSink) -> bool {
         self.pause.poll(cx).is_ready()
             && (outbound.may_pass_unread_streams() || outbound.poll_ready(cx).is_ready())
@@ -154,11 +161,14 @@ impl Stream {
         let mut responses = self.context.watch_driver.take(self.id);
         self.burst.update(|count| count + responses.len());
         if responses.is_empty() {
-            if self.burst.take() >= BURST_RESPONSES {
+            // The burst is over. After a long one, pause so that the next revisions are merged.
+            let burst_len = self.burst.take();
+            if burst_len >= BURST_RESPONSES {
                 self.pause.begin(BURST_PAUSE);
             }
             return Ok(false);
         }
+        // A large response is always the last one. `send_deferred` sends it in parts.
         if let Some(last) = responses.pop_if(|last| last.events.is_deferred()) {
             let response = DeferredResponse::new(last, true)
                 .map(|response| response.with_text_measure(outbound.events_json_measure()));
@@ -176,22 +186,27 @@ impl Stream {
     ) -> Result<(), Status> {
         let driver = &self.context.watch_driver;
         let _memory = driver.wait_to_read_part(&self.call).await;
-        if !poll_fn(|cx| Poll::Ready(self.may_send(cx, outbound))).await {
+        let may_send = poll_fn(|cx| Poll::Ready(self.may_send(cx, outbound))).await;
+        if !may_send {
             self.deferred.replace(Some(response));
             return Ok(());
         }
         let read = driver.read_deferred(self.id, response);
-        let (part, rest) = read
+        let (part, unfinished) = read
             .await
             .map_err(|status| self.record_failure(true, status))?;
-        self.deferred.replace(rest);
+        self.deferred.replace(unfinished);
         self.send(&part, outbound)
     }
 
+    /// Encodes whole responses or a part of one, counts them, and hands them to the connection.
     fn send(&self, part: &ResponsePart, outbound: &ResponseSink) -> Result<(), Status> {
         let started = Instant::now();
         let (mut message, counts) = encode_part(self.context.whole_header(0), part);
-        if let (ResponsePart::Begin { .. }, Some(response)) = (part, &*self.deferred.borrow()) {
+        // The start of a large response tells the JSON gateway the length of the events that follow.
+        if matches!(part, ResponsePart::Begin { .. })
+            && let Some(response) = &*self.deferred.borrow()
+        {
             message = message.with_events_json_len(response.text_len());
         }
         count_events(
@@ -259,9 +274,11 @@ impl Stream {
         if request.start_revision > 0 {
             self.context.watch_driver.wait_to_resume().await;
         }
-        let permitted = match request.start_revision >= 0 {
-            true => self.authorize(&request).await,
-            false => Ok(()),
+        let permitted = if request.start_revision >= 0 {
+            self.authorize(&request).await
+        } else {
+            // The hub rejects the revision.
+            Ok(())
         };
         let body = request.encode_to_vec().into();
         ObservedCall::begin(

@@ -6,7 +6,7 @@
 //! matching watchers (`mvcc/src/watch/delivery.rs`). Then it wakes their streams, which send the responses (`watch.rs`).
 //!
 //! The hub's reader is memory-only. The driver runs the hub's file reads on the file threads.
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeMap;
 use std::future::{Future as _, poll_fn};
 use std::pin::{Pin, pin};
@@ -193,7 +193,7 @@ impl WatchDriver {
         let streams = self.streams.borrow();
         streams
             .get(&stream)
-            .map_or(CallOrigin::UNKNOWN, |found| found.0)
+            .map_or(CallOrigin::UNKNOWN, |(origin, _waker)| *origin)
     }
 
     /// Opens a watch stream for a client.
@@ -296,16 +296,19 @@ impl WatchDriver {
         mut response: Box<DeferredResponse>,
     ) -> Result<(ResponsePart, Option<Box<DeferredResponse>>), Status> {
         let origin = self.origin_of(stream);
-        let mut loaded = response.load(&self.store.borrow().1, &self.options);
+        // The events are loaded on this thread if they are in memory, and otherwise on a file thread.
+        let mut loaded = response.load(&*self.reader(), &self.options);
         if loaded.as_ref().is_err_and(Error::would_block) {
-            let reader = self.store.borrow().1.blocking();
+            let reader = self.reader().blocking();
             let options = self.options.clone();
             let load = move || (response.load(&reader, &options), response);
             (loaded, response) = self.file_reads.run(origin, load).await?;
         }
         let mut hub = self.hub.borrow_mut();
-        let error = match loaded.and_then(|()| hub.read_deferred(&mut response)) {
-            Ok(part) => return Ok((part, Some(response).filter(|rest| !rest.is_done()))),
+        let part = loaded.and_then(|()| hub.read_deferred(&mut response));
+        let error = match part {
+            Ok(part) if response.is_done() => return Ok((part, None)),
+            Ok(part) => return Ok((part, Some(response))),
             Err(error) => error,
         };
         if !matches!(error, Error::Compacted) {
@@ -318,6 +321,11 @@ impl WatchDriver {
         tracing::warn!(remote = %origin.remote, %error, "cannot finish a large watch response; closing its stream");
         let text = format!("cannot finish a large watch response: {error}");
         Err(Status::new(Code::Unavailable, text))
+    }
+
+    /// Returns the memory-only reader of the hub's store. Must not be held over an `await`.
+    fn reader(&self) -> Ref<'_, Reader> {
+        Ref::map(self.store.borrow(), |(_generation, reader)| reader)
     }
 
     /// Stops the member after a failed read of the history. That is better than watchers that silently miss events.
@@ -334,39 +342,40 @@ impl WatchDriver {
         self.refresh_store();
         let mut hub = self.hub.borrow_mut();
         let queued_before = hub.responses_queued();
-        let mut more = true;
+        let mut has_more = true;
         // Most calls need one step, and do not read the clock.
         let mut started = None;
         for _ in 0..WATCH_STEPS_MAX {
-            more = hub.advance().unwrap_or_else(|error| {
+            has_more = hub.advance().unwrap_or_else(|error| {
                 self.fail(&error);
                 false
             });
-            if !more
-                || hub.responses_queued() > queued_before
-                || started.get_or_insert_with(Instant::now).elapsed() >= WATCH_STEPS_TIME_MAX
-            {
+            let has_output = hub.responses_queued() > queued_before;
+            if !has_more || has_output {
+                break;
+            }
+            let started = started.get_or_insert_with(Instant::now);
+            if started.elapsed() >= WATCH_STEPS_TIME_MAX {
                 break;
             }
         }
         let streams = self.streams.borrow();
-        for (_, waker) in hub
-            .take_ready()
-            .iter()
-            .filter_map(|stream| streams.get(stream))
-        {
-            waker.wake_by_ref();
+        for stream in &hub.take_ready() {
+            if let Some((_, waker)) = streams.get(stream) {
+                waker.wake_by_ref();
+            }
         }
+        // After many responses, pause while the clients read them.
         let queued = hub.responses_queued() - queued_before;
         let pause = PAUSE_PER_RESPONSE.saturating_mul(u32::try_from(queued).unwrap_or(u32::MAX));
-        if !more && pause >= PAUSE_MIN {
+        if !has_more && pause >= PAUSE_MIN {
             self.pause.begin(pause.min(PAUSE_MAX));
         }
-        more
+        has_more
     }
 }
 
-/// Waits for a permit, which returns after the runtime has polled its sockets.
+/// Waits for a permit, and releases it after the runtime has polled its sockets. This limits the callers per turn.
 async fn wait_for_turn(permits: &Arc<Semaphore>) {
     let permit = Arc::clone(permits).acquire_owned().await;
     tokio::spawn(async move {

@@ -30,9 +30,14 @@ impl CommitWatchdog {
         // The appended index is read first. Otherwise it could be ahead just because the commit index was read earlier.
         let appended = view.appended();
         let committed = view.committed();
-        if appended <= committed || committed != self.committed.replace(committed) {
-            self.last_progress_ms.set(now_ms);
+        let is_entry_waiting = appended > committed;
+        if is_entry_waiting {
+            let previous = self.committed.replace(committed);
+            if committed == previous {
+                return;
+            }
         }
+        self.last_progress_ms.set(now_ms);
     }
 }
 
@@ -44,9 +49,9 @@ impl LeaderWatchdog {
             return;
         }
         self.checked_ms.set(now_ms);
-        self.misses
-            .set(if has_leader { 0 } else { self.misses.get() + 1 });
-        if self.misses.get() >= NO_LEADER_MAX {
+        let misses = if has_leader { 0 } else { self.misses.get() + 1 };
+        self.misses.set(misses);
+        if misses >= NO_LEADER_MAX {
             self.lost.notify_waiters();
         }
     }

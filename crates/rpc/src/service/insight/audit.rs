@@ -32,11 +32,14 @@ pub(in crate::service) fn author_of(context: &Context, call: &Call, user: &str) 
         return None;
     }
     let origin = call.origin();
+    // Connection 0 stands for calls that the member makes itself.
     let has_client = origin.connection != 0;
-    let user = match user {
-        _ if !has_client => "",
-        "" => call.common_name().unwrap_or_default(),
-        user => user,
+    let user = if !has_client {
+        ""
+    } else if user.is_empty() {
+        call.common_name().unwrap_or_default()
+    } else {
+        user
     };
     Some(Author {
         user: user.to_owned(),
@@ -45,44 +48,73 @@ pub(in crate::service) fn author_of(context: &Context, call: &Call, user: &str) 
     })
 }
 
+/// Returns the escaped user name for the audit line of a call.
 fn user_of(observed: &ObservedCall) -> String {
     let context = &observed.context;
-    let name = match observed.user.is_empty() {
-        // The token may have waited for the log.
-        true => &name_of_caller(context.auth(), context.now_ms(), &observed.call),
-        false => &observed.user,
+    let name = if observed.user.is_empty() {
+        // The token may have been unknown at the start of the call, until more of the log was applied.
+        &name_of_caller(context.auth(), context.now_ms(), &observed.call)
+    } else {
+        &observed.user
     };
     escape_start(name.as_bytes(), NAMED_BYTES_MAX)
 }
 
 /// Returns true if a call has failed, but may be applied all the same.
-fn is_open(observed: &ObservedCall, error: &Status) -> bool {
-    let is_undecided = matches!(error.code(), Code::Canceled | Code::DeadlineExceeded)
-        || UNDECIDED
-            .iter()
-            .any(|known| known.message() == error.message());
-    observed.notes.replicated.is_some() && is_undecided
+fn may_still_apply(observed: &ObservedCall, error: &Status) -> bool {
+    let was_proposed = observed.notes.replicated.is_some();
+    let has_caller_left = matches!(error.code(), Code::Canceled | Code::DeadlineExceeded);
+    let is_undecided = UNDECIDED
+        .iter()
+        .any(|status| status.message() == error.message());
+    was_proposed && (has_caller_left || is_undecided)
 }
 
-/// Returns the user towards whose limit the line of a call counts. There is no limit if the call may have had an effect, and its
-/// user may write some key, or read one if the call only reads. Such a user could fill the log in any case.
+/// Returns the user towards whose rate limit the line of a call counts, or `None` if the line is not limited.
+///
+/// There is no limit if the call may have had an effect, and its user may write some key, or read one if the call only reads.
+/// Such a user could fill the log in any case.
 fn limited_user(observed: &ObservedCall, level: Level, error: Option<&Status>) -> Option<String> {
-    let has_effect = error.is_none_or(|error| is_open(observed, error));
-    if has_effect && observed.could_write {
+    let may_have_effect = match error {
+        Some(error) => may_still_apply(observed, error),
+        None => true,
+    };
+    if may_have_effect && observed.could_write {
         return None;
     }
-    let user = match (observed.method, error) {
-        (Method::AuthAuthenticate, None) => decode_ref(&observed.body).map_or_else(
-            |_| String::new(),
-            |login: pb::AuthenticateRequest| login.name,
-        ),
-        _ => verified_user(&observed.context, &observed.call),
+    let is_successful_login = observed.method == Method::AuthAuthenticate && error.is_none();
+    let user = if is_successful_login {
+        let login = decode_ref::<pb::AuthenticateRequest>(&observed.body);
+        login.map(|login| login.name).unwrap_or_default()
+    } else {
+        verified_user(&observed.context, &observed.call)
     };
     let auth = observed.context.auth();
-    let has_rights = has_effect && auth.has_any_permission(&user, level != Level::All);
-    (!has_rights).then(|| escape_start(user.as_bytes(), NAMED_BYTES_MAX))
+    let needs_write_permission = level != Level::All;
+    if may_have_effect && auth.has_any_permission(&user, needs_write_permission) {
+        return None;
+    }
+    Some(escape_start(user.as_bytes(), NAMED_BYTES_MAX))
 }
 
+/// Returns the text that names the target of a call, such as a lease or a user. It is empty for calls that name keys.
+fn target_text(observed: &ObservedCall, request: &Described, head: Option<ResponseHead>) -> String {
+    if let Some(insight_method) = observed.call.insight {
+        let audit_target = rules(insight_method).audit_target;
+        return audit_target(observed.body.clone());
+    }
+    let method = observed.method;
+    if matches!(method, Method::KvTxn | Method::WatchWatch) || !request.ranges.is_empty() {
+        return String::new();
+    }
+    match head {
+        // The response has the lease ID even if the request has left the choice to the server.
+        Some(head) if method == Method::LeaseGrant => format!("ID={:016x}", head.number),
+        _ => target_of(method, &observed.body),
+    }
+}
+
+/// Writes the audit line of a call that has ended. `succeeded` tells which branch a transaction has taken.
 pub(super) fn write_line(
     log: &AuditLog,
     unix_ms: u64,
@@ -92,33 +124,31 @@ pub(super) fn write_line(
     head: Option<ResponseHead>,
     succeeded: Option<bool>,
 ) {
-    let method = observed.method;
-    let own = observed.call.insight.map(|own| format!("Insight{own:?}"));
-    let target = match (method, head) {
-        _ if let Some(own) = observed.call.insight => {
-            (rules(own).audit_target)(observed.body.clone())
-        }
-        (Method::KvTxn | Method::WatchWatch, _) => String::new(),
-        _ if !request.ranges.is_empty() => String::new(),
-        (Method::LeaseGrant, Some(head)) => format!("ID={:016x}", head.number),
-        _ => target_of(method, &observed.body),
-    };
-    let mut ranges = Vec::from_iter(request.ranges.iter().map(|r| (&r.key, &r.end)));
+    let insight_name = observed
+        .call
+        .insight
+        .map(|method| format!("Insight{method:?}"));
+    let target = target_text(observed, request, head);
+    let mut ranges = Vec::from_iter(request.ranges.iter().map(|range| (&range.key, &range.end)));
     ranges.dedup();
-    let named = ranges.iter().take(KEYS_MAX);
+    let keys: Vec<_> = ranges
+        .iter()
+        .take(KEYS_MAX)
+        .map(|(key, end)| range_text(key, end, KEY_BYTES_MAX))
+        .collect();
+    let result = error.map_or("ok", Status::message);
+    // A deletion that removes keys creates a revision, and has the line of that revision instead.
+    let has_deleted_nothing = head.is_some() && request.has_deletion;
     let line = Line {
         user: &user_of(observed),
         address: &address_text(observed.call.origin().remote),
-        method: own.as_deref().unwrap_or(method.name()),
-        keys: &Vec::from_iter(named.map(|(key, end)| range_text(key, end, KEY_BYTES_MAX))),
+        method: insight_name.as_deref().unwrap_or(observed.method.name()),
+        keys: &keys,
         more_keys: ranges.len().saturating_sub(KEYS_MAX),
         target: &target,
-        result: &escape_start(
-            error.map_or("ok", Status::message).as_bytes(),
-            NAMED_BYTES_MAX,
-        ),
+        result: &escape_start(result.as_bytes(), NAMED_BYTES_MAX),
         header_revision: head.and_then(|head| head.revision),
-        deleted: head.filter(|_| request.has_deletion).map(|_| 0),
+        deleted: has_deleted_nothing.then_some(0),
         succeeded,
         ..Line::default()
     };

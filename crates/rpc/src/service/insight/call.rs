@@ -6,6 +6,7 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::task::{Poll, ready};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -103,6 +104,8 @@ impl<T> Drop for Running<T> {
 }
 
 impl ObservedCall {
+    /// Starts to observe a call. If it is audited, notes its user now, because the call may end that user's token or
+    /// permissions.
     pub(in crate::service) fn begin(
         context: &Rc<Context>,
         method: Method,
@@ -115,16 +118,16 @@ impl ObservedCall {
             .as_ref()
             .and_then(|observer| observer.insight.audit.as_ref());
         let is_audited = audit.is_some_and(|log| level_of(method, call.insight) <= log.level);
+        let mut user = String::new();
+        let mut could_write = false;
+        if is_audited {
+            let auth = context.auth();
+            user = name_of_caller(auth, context.now_ms(), &call);
+            could_write = auth.has_any_permission(&verified_user(context, &call), true);
+        }
         Self {
-            user: if is_audited {
-                name_of_caller(context.auth(), context.now_ms(), &call)
-            } else {
-                String::new()
-            },
-            could_write: is_audited
-                && context
-                    .auth()
-                    .has_any_permission(&verified_user(context, &call), true),
+            user,
+            could_write,
             context: context.clone(),
             method,
             call,
@@ -134,21 +137,21 @@ impl ObservedCall {
         }
     }
 
-    /// Runs a step of the handler, which adds to the notes of this call.
+    /// Runs a step of the handler. Lends the notes of this call to the raft client meanwhile, so that the step adds to them.
     fn with_notes<T>(&mut self, step: impl FnOnce(&mut Self) -> T) -> T {
-        self.context
-            .raft_client
-            .notes
-            .replace(std::mem::take(&mut self.notes));
+        let notes = std::mem::take(&mut self.notes);
+        self.context.raft_client.notes.replace(notes);
         let result = step(self);
         self.notes = self.context.raft_client.notes.take();
         result
     }
 
+    /// Returns a future that polls `handler` with the notes of this call, and ends the call with its result. `response_of`
+    /// finds the response message in that result, if it has one.
     fn run<T>(
         self,
         handler: Handler<T>,
-        response: fn(&T) -> Option<&Message>,
+        response_of: fn(&T) -> Option<&Message>,
     ) -> impl Future<Output = Result<T, Status>> {
         let mut running = Running {
             observed: self,
@@ -159,13 +162,11 @@ impl ObservedCall {
             let future = handler
                 .as_mut()
                 .expect("a future is not polled after its end");
-            observed
-                .with_notes(|_| future.as_mut().poll(cx))
-                .map(|result| {
-                    *handler = None;
-                    observed.end(result.as_ref().map(response));
-                    result
-                })
+            let result = ready!(observed.with_notes(|_| future.as_mut().poll(cx)));
+            // Without a handler, dropping `running` does not end the call again.
+            *handler = None;
+            observed.end(result.as_ref().map(response_of));
+            Poll::Ready(result)
         })
     }
 
@@ -182,6 +183,7 @@ impl ObservedCall {
         self.end(result.as_ref().map(|()| None));
     }
 
+    /// Records the finished call in the traffic statistics, the audit log and the list of slow calls, as far as each applies.
     fn end(&self, result: Result<Option<&Message>, &Status>) {
         let Some(observer) = self.context.observer.as_ref() else {
             return;
@@ -194,26 +196,30 @@ impl ObservedCall {
             ..Counts::default()
         };
         let is_counted = observer.keeps_statistics && self.call.insight.is_none();
+        // Only a call in the sample has a weight.
         let weight = observer.weigh(now, &counts).filter(|_| is_counted);
         let took = now - self.begun;
+        // Only a large response has a permit.
         let permit = response.and_then(Message::permit);
         let is_slow = is_counted
             && self.may_be_slow(&observer.insight, took, permit.is_some())
             && !self.lacks_rights(result.err());
         let level = level_of(self.method, self.call.insight);
-        let log = observer
-            .insight
-            .audit
-            .as_ref()
-            .filter(|log| level <= log.level)
-            .filter(|_| !(self.notes.has_changed && result.is_ok()));
-        if weight.is_none() && !is_slow && log.is_none() {
+        // The raft loop writes the audit line of a call that has created a revision.
+        let has_revision_line = self.notes.has_changed && result.is_ok();
+        let audit_log = match &observer.insight.audit {
+            Some(log) if level <= log.level && !has_revision_line => Some(log),
+            _ => None,
+        };
+        if weight.is_none() && !is_slow && audit_log.is_none() {
             return;
         }
+
         let head = response.and_then(ResponseHead::of);
-        let succeeded = head
-            .filter(|_| self.method == Method::KvTxn)
-            .map(|head| head.number != 0);
+        let succeeded = match head {
+            Some(head) if self.method == Method::KvTxn => Some(head.number != 0),
+            _ => None,
+        };
         let mut request = Described::new(self.method, &self.body, succeeded, &self.notes.outcomes);
         if self.call.insight.is_some() {
             request.level = level;
@@ -228,7 +234,9 @@ impl ObservedCall {
                 weight,
             );
         }
-        if let Some(log) = log.filter(|log| request.level <= log.level) {
+        if let Some(log) = audit_log
+            && request.level <= log.level
+        {
             audit::write_line(
                 log,
                 (observer.insight.unix_time_ms)(),
@@ -247,6 +255,7 @@ impl ObservedCall {
                 call,
                 since: now,
             };
+            // Dropping `sending` records the call: at once, or with the permit when a large response has been sent.
             if let Some(permit) = permit {
                 permit.hold(sending);
             }
@@ -272,14 +281,20 @@ impl ObservedCall {
                 | Method::KvCompact
                 | Method::AuthAuthenticate
         );
-        let is_wanted = || {
-            insight
-                .slow_calls
-                .wants((insight.unix_time_ms)(), micros(took))
-        };
-        !may_wait && (is_large || took >= SLOW_MIN && is_wanted())
+        if may_wait {
+            return false;
+        }
+        if is_large {
+            return true;
+        }
+        if took < SLOW_MIN {
+            return false;
+        }
+        let now_ms = (insight.unix_time_ms)();
+        insight.slow_calls.wants(now_ms, micros(took))
     }
 
+    /// Creates the record of a slow call, with its duration split into stages.
     fn slow_call(
         &self,
         observer: &Observer,
@@ -294,29 +309,32 @@ impl ObservedCall {
             held_back,
             ..
         } = self.notes;
-        let (from, to) = replicated.unwrap_or((self.begun, self.begun));
-        let (log_sync, apply) = observer.insight.stalls.split(from, to);
-        let mut quorum = (to - from).saturating_sub(log_sync + apply);
-        let mut rest = took.saturating_sub(to - from + read_index + held_back);
-        // A sole voter waits for nobody. Its write has waited for a thread.
+        let (proposed_at, ended_at) = replicated.unwrap_or((self.begun, self.begun));
+        let replication = ended_at - proposed_at;
+        let (log_sync, apply) = observer.insight.stalls.split(proposed_at, ended_at);
+        let mut quorum = replication.saturating_sub(log_sync + apply);
+        let mut remaining = took.saturating_sub(replication + read_index + held_back);
+        // A sole voter waits for no quorum. Its write has waited for a thread instead.
         if self.context.handles.view.reads_are_linearizable() {
-            rest += std::mem::take(&mut quorum);
+            remaining += quorum;
+            quorum = Duration::ZERO;
         }
+        // The remaining time counts as admission for a write, and as reading otherwise.
         let is_write = replicated.is_some() || request.level == Level::Writes;
-        let first = request.ranges.first();
+        let first_range = request.ranges.first();
         SlowCall {
             took_us: micros(took),
             stages_us: Stages {
-                admission: if is_write { micros(rest) } else { 0 },
+                admission: if is_write { micros(remaining) } else { 0 },
                 log_sync: micros(log_sync),
                 quorum: micros(quorum),
                 apply: micros(apply),
                 read_index: micros(read_index),
-                read: if is_write { 0 } else { micros(rest) },
+                read: if is_write { 0 } else { micros(remaining) },
                 send: micros(held_back),
             },
             method: self.method.name().to_owned(),
-            keys: first
+            keys: first_range
                 .map(|range| range_text(&range.key, &range.end, KEY_BYTES_MAX))
                 .unwrap_or_default(),
             client: client_of(&self.context, &self.call),

@@ -74,6 +74,7 @@ impl RouteHandler for Console {
             let client = request.client;
             let (response, permit) = self.route(request).await;
             response.map(|bytes| match permit {
+                // A large body keeps its reserved memory until it is sent.
                 Some(permit) if bytes.len() > PART_BYTES => {
                     let mut bytes = Vec::from(bytes);
                     bytes.shrink_to_fit();
@@ -96,6 +97,8 @@ fn unavailable(status: &Status) -> Reserved {
 }
 
 impl Console {
+    /// Answers a request for a file at once. For an API call, reads the body, and runs the call until it ends or the client
+    /// disconnects.
     async fn route(&self, mut request: RouteRequest<'_>) -> Reserved {
         let name = match self.access.route(request.head, request.client.is_tls()) {
             Route::Done(response) => return (response, None),
@@ -127,7 +130,9 @@ impl Console {
         let headers = &request.head.headers;
         call.metadata = Metadata::collect(|name| Some(headers.get(name)?.as_bytes()));
         // As at the JSON gateway, the certificate may be that of a proxy.
-        call.certificate.take_if(|_| !self.options.has_cert_auth);
+        if !self.options.has_cert_auth {
+            call.certificate = None;
+        }
         tokio::select! {
             biased;
             response = self.call(call, name, &body) => response,
@@ -135,23 +140,27 @@ impl Console {
         }
     }
 
+    /// Runs the API call `name`. First reserves the memory that [`CALLS`] lists for it.
     async fn call(&self, mut call: Call, name: &str, body: &[u8]) -> Reserved {
         let context = &self.context;
         let has_login = context.auth().is_enabled();
-        let values = CALLS
+        let reserved_values = CALLS
             .iter()
-            .find(|(known, values)| *known == name && *values > 0);
+            .find(|(call_name, _)| *call_name == name)
+            .map_or(0, |(_, values)| *values);
         let mut permit = None;
-        // The calls of a request without a user are refused, so it gets no memory.
-        if let Some((_, values)) = values
-            && context
-                .identity(&call)
-                .await
-                .is_ok_and(|user| !has_login || !user.is_none())
-        {
-            match reserve(context, &call, *values).await {
-                Ok(reserved) => (permit, call.has_reserved_memory) = (Some(reserved), true),
-                Err(status) => return unavailable(&status),
+        if reserved_values > 0 {
+            // The calls of a request without a user are refused, so it gets no memory.
+            let is_identified = match context.identity(&call).await {
+                Ok(identity) => !has_login || !identity.is_none(),
+                Err(_) => false,
+            };
+            if is_identified {
+                match reserve(context, &call, reserved_values).await {
+                    Ok(reserved) => permit = Some(reserved),
+                    Err(status) => return unavailable(&status),
+                }
+                call.has_reserved_memory = true;
             }
         }
         let session = Session {
@@ -168,7 +177,9 @@ impl Console {
             permit: Arc::new(permit),
         };
         let response = respond(&caller, &session, name, body).await;
-        (response, Arc::into_inner(caller.permit).flatten())
+        // The response takes over the permit, unless work on the blocking pool still holds it.
+        let permit = Arc::into_inner(caller.permit).flatten();
+        (response, permit)
     }
 }
 
@@ -188,33 +199,32 @@ fn failure(status: Status) -> Failure {
 }
 
 impl Source for Caller<'_> {
+    /// Passes a request to the unary gRPC method at `path`, as the user of the console, and decodes the response.
     async fn call<Q: prost::Message, A: prost::Message + Default>(
         &self,
         path: &str,
         request: Q,
     ) -> Result<A, Failure> {
-        if request.encoded_len()
-            > self
-                .context
-                .options
-                .max_request_bytes
-                .saturating_add(GRPC_OVERHEAD_BYTES)
-        {
+        let max_request_bytes = self.context.options.max_request_bytes;
+        if request.encoded_len() > max_request_bytes.saturating_add(GRPC_OVERHEAD_BYTES) {
             return Err(Failure::invalid(TOO_LARGE));
         }
         let mut call = self.call.clone();
         call.insight = InsightMethod::find(path.as_bytes());
         let method = match Method::find(path) {
             MethodLookup::Found(method) => method,
+            // The method of an insight call is in `call.insight`. `Status` only stands in for it.
             _ => Method::MaintenanceStatus,
         };
-        // A page of the tree takes many calls, which all respond at once.
+        // A page of the key tree takes many calls that never wait, so other tasks need a chance to run.
         tokio::task::coop::consume_budget().await;
         let response = observe_unary(self.context, method, call, request.encode_to_vec().into());
         let response = response.wait().await.map_err(failure)?;
-        let wire = match response.has_remainder() {
-            true => self.offload(move || response.to_wire()).await?,
-            false => response.to_wire(),
+        let wire = if response.has_remainder() {
+            // The rest of the response must be read from the store, which may block.
+            self.offload(move || response.to_wire()).await?
+        } else {
+            response.to_wire()
         };
         A::decode(wire.slice(PREFIX_BYTES..)).map_err(Failure::invalid)
     }
@@ -232,10 +242,12 @@ impl Source for Caller<'_> {
 }
 
 impl Cluster for Caller<'_> {
+    /// Returns the changes of keys below `prefix` since the revision `after`. Needs the permission to read them.
     async fn changes(&self, prefix: &[u8], after: i64) -> Result<Changes, Failure> {
         let identity = self.context.identity(&self.call).await.map_err(failure)?;
         let range = prefix_request(prefix);
         let permitted = self.context.authorize(&identity, &Operation::Range(&range));
+        // The statistics and the audit log show this as a watch of the prefix.
         let watch = pb::WatchCreateRequest {
             key: range.key,
             range_end: range.range_end,
@@ -277,9 +289,11 @@ impl Cluster for Caller<'_> {
         while request.limit > 1 {
             let page = request.clone();
             let read = move |reader: &Reader| reader.range_within(&page, SMALL_READ).map(drop);
-            let Ok(Err(Error::TooLarge)) = self.context.read(self.call.origin(), read).await else {
+            let result = self.context.read(self.call.origin(), read).await;
+            let is_too_large = matches!(result, Ok(Err(Error::TooLarge)));
+            if !is_too_large {
                 break;
-            };
+            }
             request.limit = (request.limit / 4).max(1);
         }
         request
@@ -293,27 +307,29 @@ impl Cluster for Caller<'_> {
         members.into_iter().map(connected).collect()
     }
 
+    /// Returns a health report that is based only on this member's own state.
     async fn glance(&self) -> Report {
         let context = self.context;
         let view = &self.context.handles.view;
-        let read = tokio::time::timeout(READ_TIMEOUT, context.own_read_index());
-        let fails_reads = view.leader().0 != 0 && read.await.is_err();
+        let read_index = tokio::time::timeout(READ_TIMEOUT, context.own_read_index());
+        let has_leader = view.leader().0 != 0;
+        let fails_reads = has_leader && read_index.await.is_err();
         let insight = context.observer.as_ref().map(|observer| &observer.insight);
-        let own = insight.map(|insight| own_activity(context, insight, ActivityRequest::Health));
-        let examine = |member: &pb::Member| match &own {
-            Some(own) if member.id == view.member_id().0 => Examined {
+        let own_health =
+            insight.map(|insight| own_activity(context, insight, ActivityRequest::Health));
+        let examine = |member: &pb::Member| match &own_health {
+            Some(health) if member.id == view.member_id().0 => Examined {
                 fails_reads,
-                ..Examined::through_peer(member.clone(), own)
+                ..Examined::through_peer(member.clone(), health)
             },
             _ => Examined::unseen(member.clone(), String::new()),
         };
         let now = Duration::from_millis(self.unix_time_ms());
-        Report::of(
-            &Vec::from_iter(view.members().iter().map(examine)),
-            now.as_secs_f64(),
-        )
+        let members: Vec<_> = view.members().iter().map(examine).collect();
+        Report::of(&members, now.as_secs_f64())
     }
 
+    /// Runs `work` on the blocking pool. The job holds the request's memory until it ends, even if the client goes away.
     async fn offload<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -328,47 +344,49 @@ impl Cluster for Caller<'_> {
     }
 }
 
+/// Returns the changes of keys below `prefix` since the revision `after`. Sets `has_gap` if some are left out, because they are
+/// compacted, too old or too many.
 fn read_changes(reader: &Reader, prefix: &[u8], after: i64) -> Result<Changes, Error> {
-    let now = reader.current_revision();
-    let from = after
-        .max(now - REVISIONS_MAX)
-        .max(reader.compact_revision())
-        .min(now);
-    let mut found = Changes {
-        revision: now,
+    let current_revision = reader.current_revision();
+    let oldest_readable = reader
+        .compact_revision()
+        .max(current_revision - REVISIONS_MAX);
+    let start_after = after.max(oldest_readable).min(current_revision);
+    let mut result = Changes {
+        revision: current_revision,
         changes: Vec::new(),
-        has_gap: from > after,
+        has_gap: start_after > after,
     };
     let mut next = Revision {
-        main: from + 1,
+        main: start_after + 1,
         sub: 0,
     };
     for step in 0..CHANGES_STEPS {
-        // The last two steps only complete a revision, because the next call begins after it.
-        if step + 2 == CHANGES_STEPS {
-            found.revision = next.main;
+        // The last two steps only complete the revision in progress, because the next call begins after it.
+        if step == CHANGES_STEPS - 2 {
+            result.revision = next.main;
         }
         let events = reader.events(
             next,
-            found.revision + 1,
+            result.revision + 1,
             CHANGES_STEP_ROWS,
             CHANGES_STEP_BYTES,
         )?;
         let Some(last) = events.last() else {
-            return Ok(found);
+            return Ok(result);
         };
         next = Revision {
             sub: last.revision.sub + 1,
             ..last.revision
         };
         let matching = events.iter().filter(|event| event.key.starts_with(prefix));
-        found.changes.extend(matching.map(|event| Change {
+        result.changes.extend(matching.map(|event| Change {
             key: key_text(&event.key),
             revision: event.revision.main,
             is_deletion: event.kind == EventKind::Delete,
         }));
-        found.trim();
+        result.trim();
     }
-    found.has_gap = true;
-    Ok(found)
+    result.has_gap = true;
+    Ok(result)
 }

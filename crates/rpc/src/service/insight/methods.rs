@@ -51,7 +51,7 @@ fn malformed() -> Status {
     Status::new(Code::InvalidArgument, "the request is malformed")
 }
 
-/// Handles a call.
+/// Handles a call. If its method needs root, checks that and reserves its memory. The other methods do both themselves.
 pub(in crate::service) fn serve(
     context: &Rc<Context>,
     call: &Call,
@@ -68,7 +68,8 @@ pub(in crate::service) fn serve(
         let rules = rules(method);
         let mut permit = None;
         if rules.access == Access::Root {
-            context.authorize(&context.identity(&call).await?, &Operation::Maintenance)?;
+            let identity = context.identity(&call).await?;
+            context.authorize(&identity, &Operation::Maintenance)?;
             if rules.reserved_values > 0 {
                 permit = Some(reserve(&context, &call, rules.reserved_values).await?);
             }
@@ -81,6 +82,7 @@ pub(in crate::service) fn serve(
     })
 }
 
+/// Decodes a request, and passes it to the handler of its method.
 async fn dispatch(
     context: &Context,
     observer: &Observer,
@@ -112,6 +114,7 @@ async fn catch_up(context: &Context) -> bool {
     !matches!(read, Ok(Ok(_)))
 }
 
+/// Reports the space that the keys below a prefix use, and their growth within up to [`GROWTH_WINDOW_MS`].
 async fn space(
     context: &Context,
     observer: &Observer,
@@ -130,23 +133,13 @@ async fn space(
     let file = context.stores().backend.sizes();
     let now_ms = (observer.insight.unix_time_ms)();
     let revision = reader.current_revision();
-    let is_usable = |mark: &TimeMark| mark.time_ms + GROWTH_WINDOW_MS >= now_ms;
-    let since = {
-        let times = context.handles.view.applied_times();
-        let oldest = times
-            .at(now_ms.saturating_sub(GROWTH_WINDOW_MS))
-            .into_iter()
-            .chain(times.after(0).filter(is_usable));
-        oldest
-            .into_iter()
-            .find(|mark| mark.revision >= reader.compact_revision())
+    let (start_revision, window_ms) = match growth_start(context, &reader, now_ms) {
+        Some(mark) => (mark.revision, now_ms.saturating_sub(mark.time_ms)),
+        None => (revision, 0),
     };
-    let (before, window_ms) = since.map_or((revision, 0), |mark| {
-        (mark.revision, now_ms.saturating_sub(mark.time_ms))
-    });
     let status = status_of(context);
-    let walked = prefix.clone();
-    let walk = move || sum_up(&reader, &walked, before, revision);
+    let walked_prefix = prefix.clone();
+    let walk = move || size_tree(&reader, &walked_prefix, start_revision, revision);
     let root = context.pool(call).hash_store(walk).await?;
     let limits = limits::report_with_prediction(context, &prefix, &root);
     Ok(Space {
@@ -163,7 +156,20 @@ async fn space(
     })
 }
 
-fn sum_up(reader: &Reader, prefix: &[u8], before: i64, now: i64) -> Node {
+/// Returns the mark from which growth is measured: the one at the start of the window, or else the oldest one within it. Skips
+/// marks whose revision is compacted.
+fn growth_start(context: &Context, reader: &Reader, now_ms: u64) -> Option<TimeMark> {
+    let times = context.handles.view.applied_times();
+    let at_window_start = times.at(now_ms.saturating_sub(GROWTH_WINDOW_MS));
+    let within_window = times
+        .after(0)
+        .filter(|mark| mark.time_ms + GROWTH_WINDOW_MS >= now_ms);
+    let mut candidates = at_window_start.into_iter().chain(within_window);
+    candidates.find(|mark| mark.revision >= reader.compact_revision())
+}
+
+/// Returns the tree of the sizes of the keys below `prefix` at the revision `now`, with their growth since the revision `before`.
+fn size_tree(reader: &Reader, prefix: &[u8], before: i64, now: i64) -> Node {
     let mut tree = TreeBuilder::new(prefix);
     let all = prefix_request(prefix);
     reader.visit_sizes(
@@ -184,6 +190,7 @@ fn sum_up(reader: &Reader, prefix: &[u8], before: i64, now: i64) -> Node {
     tree.finish()
 }
 
+/// Responds with the versions of a key, newest first. Only a caller with the root role also gets their authors.
 async fn history(
     context: &Context,
     observer: &Observer,
@@ -201,22 +208,24 @@ async fn history(
     let permit = reserve(context, call, rules(InsightMethod::History).reserved_values).await?;
     let reader = context.reader().blocking();
     let view = context.handles.view.clone();
+    // The job owns the permit, so the memory stays reserved even if the caller is dropped.
     let list = move || {
-        Ok((
-            versions(&reader, &marks_of(&view), &read.key, &request)?,
-            permit,
-        ))
+        let history = versions(&reader, &marks_of(&view), &read.key, &request)?;
+        Ok((history, permit))
     };
     let (mut history, permit) = context.pool(call).step(list).await?;
     history.is_stale = is_stale;
-    if context
+    let is_root = context
         .authorize(&identity, &Operation::Maintenance)
-        .is_ok()
-    {
+        .is_ok();
+    if is_root {
         let revisions = history.versions.iter().map(|version| version.revision);
         let request = RecordsRequest::Authors(revisions.collect());
-        let (found, _) = operator::gather(context, observer, &request).await;
-        let mut authors = BTreeMap::from_iter(found.into_iter().flat_map(|(_, told)| told.authors));
+        let (records_by_member, _missing) = operator::gather(context, observer, &request).await;
+        let mut authors: BTreeMap<_, _> = records_by_member
+            .into_iter()
+            .flat_map(|(_name, records)| records.authors)
+            .collect();
         for version in &mut history.versions {
             version.author = authors.remove(&version.revision);
         }
@@ -225,6 +234,8 @@ async fn history(
     context.pool(call).step(encode).await
 }
 
+/// Lists the versions of `key`, newest first, up to [`VERSIONS_BYTES_MAX`] of values. If the request `is_brief`, further
+/// versions follow without their values.
 fn versions(
     reader: &Reader,
     marks: &[DatedMark],
@@ -236,17 +247,21 @@ fn versions(
         has_deletions: true,
         ..HistoryResponse::default()
     };
-    let before = Some(request.before).filter(|before| *before > 0);
     let limit = request.limit.min(VERSIONS_MAX);
     loop {
-        let oldest = history.versions.last().map(|version| version.revision);
-        let up_to = oldest.or(before).map_or(i64::MAX, |before| before - 1);
-        let left = limit - history.versions.len();
+        let up_to = match history.versions.last() {
+            Some(oldest) => oldest.revision - 1,
+            None if request.before > 0 => request.before - 1,
+            None => i64::MAX,
+        };
+        // Only the first batch has values.
+        let omits_values = !history.versions.is_empty();
+        let count_max = limit - history.versions.len();
         let (changes, has_more) =
-            reader.changes_of_key(key.clone(), up_to, left, VERSIONS_BYTES_MAX)?;
+            reader.changes_of_key(key.clone(), up_to, count_max, VERSIONS_BYTES_MAX)?;
         let described = changes
             .into_iter()
-            .map(|(revision, record)| version(marks, revision, record, oldest.is_some()));
+            .map(|(revision, record)| version(marks, revision, record, omits_values));
         history.versions.extend(described);
         history.has_more = has_more;
         if !has_more || !request.is_brief || history.versions.len() == limit {
@@ -255,25 +270,34 @@ fn versions(
     }
 }
 
-fn version(marks: &[DatedMark], revision: i64, record: Option<Bytes>, is_omitted: bool) -> Version {
+/// Describes the change of a key at `revision`. `record` is its encoded key-value, or `None` for a deletion.
+fn version(
+    marks: &[DatedMark],
+    revision: i64,
+    record: Option<Bytes>,
+    omits_value: bool,
+) -> Version {
     let kv = record
         .and_then(|record| KeyValue::decode(record).ok())
         .unwrap_or_default();
-    let first = marks.partition_point(|dated| dated.mark.revision < revision);
-    let dated = marks.get(first).or(marks.last());
+    // The first mark that covers the revision dates it. A late mark does not tell when the cluster made the change.
+    let mark_index = marks.partition_point(|dated| dated.mark.revision < revision);
+    let unix_ms = match marks.get(mark_index).or(marks.last()) {
+        Some(dated) if dated.late_since_ms.is_none() => Some(dated.mark.time_ms),
+        _ => None,
+    };
+    let is_deletion = kv.version <= 0;
     Version {
         revision,
-        unix_ms: dated
-            .filter(|d| d.late_since_ms.is_none())
-            .map(|d| d.mark.time_ms),
+        unix_ms,
         version: kv.version,
         lease: kv.lease,
-        value: Binary(if is_omitted {
+        value: Binary(if omits_value {
             Vec::new()
         } else {
             kv.value.into()
         }),
-        is_omitted: is_omitted && kv.version > 0,
+        is_omitted: omits_value && !is_deletion,
         author: None,
     }
 }
@@ -282,6 +306,7 @@ fn marks_of(view: &MemberStatus) -> Vec<DatedMark> {
     view.applied_times().dated_after(0).collect()
 }
 
+/// Lists what the continuous backup can restore, on the blocking pool. Returns `None` if the member has no such backup.
 async fn backups(
     context: &Context,
     observer: &Observer,
@@ -295,6 +320,7 @@ async fn backups(
     listed.map_err(|error| Status::new(Code::FailedPrecondition, error))
 }
 
+/// Asks all members for their activity, concurrently. The entry of a member that cannot answer has the reason.
 async fn activities(
     context: &Context,
     observer: &Observer,
@@ -308,20 +334,17 @@ async fn activities(
             is_foreign,
             ..MemberActivity::default()
         };
-        let activity = match MemberId(member.id) {
-            id if id == context.handles.view.member_id() => {
-                own_activity(context, &observer.insight, request)
-            }
-            id => match observer
-                .link
-                .ask_member(id, ACTIVITY_TOPIC, body.clone())
-                .await
-            {
+        let id = MemberId(member.id);
+        let activity = if id == context.handles.view.member_id() {
+            own_activity(context, &observer.insight, request)
+        } else {
+            let response = observer.link.ask_member(id, ACTIVITY_TOPIC, body.clone());
+            match response.await {
                 Ok(json) => serde_json::from_slice(&json)
                     .unwrap_or_else(|_| failed("its response is malformed", false)),
                 Err(MemberError::Foreign) => failed("it is etcd or an earlier release", true),
                 Err(MemberError::Other(error)) => failed(&error, false),
-            },
+            }
         };
         MemberActivity {
             id: member.id,
@@ -332,39 +355,47 @@ async fn activities(
     join_all(members.iter().map(ask)).await
 }
 
+/// Returns the part of this member's activity that `request` asks for.
 pub(super) fn own_activity(
     context: &Context,
     insight: &Insight,
     request: ActivityRequest,
 ) -> MemberActivity {
-    let mut own = MemberActivity::default();
+    let mut activity = MemberActivity::default();
     let now_ms = (insight.unix_time_ms)();
     match request {
-        ActivityRequest::Traffic => own.traffic = insight.traffic.lock().report(now_ms),
-        ActivityRequest::Heat(span) => own.heat = insight.traffic.lock().heat(now_ms, span),
-        ActivityRequest::Slow => own.slow_calls = insight.slow_calls.report(now_ms),
-        ActivityRequest::Health => {
-            env!("CARGO_PKG_VERSION").clone_into(&mut own.release);
-            own.status = Binary(warned_status_of(context).merged().encode_to_vec());
-            own.metrics = select_metrics(&context.registry.render());
-            own.limits = limits::report(context, &[]);
-            own.limits.retain(|row| row.reached.is_some());
-            let day = insight.day.lock();
-            let latencies = day.earlier_metrics().split_inclusive('\n');
-            let latencies =
-                latencies.filter(|line| line.contains("fsync") || line.contains("round_trip"));
-            own.earlier_metrics = day.is_sampled().then(|| latencies.collect());
-            drop(day);
-            let view = &context.handles.view;
-            let applied = view.applied();
-            let revision = context.reader().current_revision();
-            own.settled = (view.appended() == applied).then_some((applied, revision));
-            own.newest_unix_ms = marks_of(&context.handles.view)
-                .last()
-                .map(|d| d.mark.time_ms);
-        }
+        ActivityRequest::Traffic => activity.traffic = insight.traffic.lock().report(now_ms),
+        ActivityRequest::Heat(span) => activity.heat = insight.traffic.lock().heat(now_ms, span),
+        ActivityRequest::Slow => activity.slow_calls = insight.slow_calls.report(now_ms),
+        ActivityRequest::Health => fill_health(context, insight, &mut activity),
     }
-    own
+    activity
+}
+
+/// Sets the fields that a health check needs: release, status, metrics, reached limits, and the position in the log.
+fn fill_health(context: &Context, insight: &Insight, activity: &mut MemberActivity) {
+    activity.release = env!("CARGO_PKG_VERSION").to_owned();
+    activity.status = Binary(warned_status_of(context).merged().encode_to_vec());
+    activity.metrics = select_metrics(&context.registry.render());
+    activity.limits = limits::report(context, &[]);
+    activity.limits.retain(|row| row.reached.is_some());
+
+    let day = insight.day.lock();
+    if day.is_sampled() {
+        let lines = day.earlier_metrics().split_inclusive('\n');
+        let latencies = lines.filter(|line| line.contains("fsync") || line.contains("round_trip"));
+        activity.earlier_metrics = Some(latencies.collect());
+    }
+    drop(day);
+
+    // The index and the revision belong together only if no entry was waiting to be applied.
+    let view = &context.handles.view;
+    let applied = view.applied();
+    let revision = context.reader().current_revision();
+    if view.appended() == applied {
+        activity.settled = Some((applied, revision));
+    }
+    activity.newest_unix_ms = marks_of(view).last().map(|dated| dated.mark.time_ms);
 }
 
 /// Responds to the requests of other members.

@@ -116,6 +116,7 @@ async fn reserve(context: &Context, call: &Call, count: usize) -> Result<MemoryP
 
 /// Starts the statistics of one thread. Returns the route of the console, if there is one.
 pub(super) fn start(context: &Rc<Context>, options: &InsightOptions) -> Option<HttpRoute> {
+    // Only the first thread finds the receiver. It also runs the sampler, of which a member needs one.
     if let Some(calls) = options.activity_calls.lock().take() {
         tokio::task::spawn_local(methods::serve_members(
             context.clone(),

@@ -16,7 +16,8 @@ use crate::service::context::Context;
 use crate::service::credentials::name_of_caller;
 
 /// Bytes and keys from which a call is always counted. A sample would miss the rare large ones.
-const HEAVY: (f64, f64) = (256e3, 1e3);
+const HEAVY_BYTES: f64 = 256e3;
+const HEAVY_KEYS: f64 = 1e3;
 /// Most lagging watchers that a thread reports.
 const LAGGING_MAX: usize = 20;
 pub(super) const KEY_BYTES_MAX: usize = 256;
@@ -30,8 +31,16 @@ pub(in crate::service) struct Observer {
     sampler: RefCell<Sampler>,
     pub(in crate::service) watch_streams: RefCell<BTreeMap<StreamId, Rc<Call>>>,
     has_lagging: Cell<bool>,
-    /// For each stream that is behind, a revision that it still lacks, and the time at which that was the current one.
-    awaited: Cell<BTreeMap<StreamId, (i64, u64)>>,
+    /// For each stream that is behind, a revision that it still lacks.
+    awaited: Cell<BTreeMap<StreamId, AwaitedRevision>>,
+}
+
+/// Revision that a lagging watch stream has not received yet.
+#[derive(Clone, Copy)]
+struct AwaitedRevision {
+    revision: i64,
+    /// Time at which it was the current revision.
+    since_ms: u64,
 }
 
 /// Converts a count. None that is counted at once is that large.
@@ -61,17 +70,18 @@ impl Observer {
         }
     }
 
-    /// Returns the number of calls for which one with these counts stands, if it is counted.
+    /// Decides whether a call with these counts is in the sample. If so, returns the number of calls that it stands for.
     pub(super) fn weigh(&self, now: Instant, counts: &Counts) -> Option<u32> {
         if !self.keeps_statistics {
             return None;
         }
-        match counts.bytes >= HEAVY.0 || counts.scanned >= HEAVY.1 {
-            true => Some(1),
-            false => self.sampler.borrow_mut().weigh(now),
+        if counts.bytes >= HEAVY_BYTES || counts.scanned >= HEAVY_KEYS {
+            return Some(1);
         }
+        self.sampler.borrow_mut().weigh(now)
     }
 
+    /// Adds a sampled call, which stands for `weight` calls, to the member's traffic. `shares` split it by key range.
     pub(super) fn record(
         &self,
         client: Client,
@@ -87,42 +97,48 @@ impl Observer {
             .record(now_ms, client, &shares, counts, weight);
     }
 
-    /// Tells the member which of this thread's watchers are behind, if any are or were. Returns the longest time for which one of
-    /// them has been waiting for a revision, in milliseconds.
+    /// Publishes this thread's most lagging watchers, if any are or were behind. Returns the longest time for which one of them
+    /// has been waiting for a revision, in milliseconds.
     pub(in crate::service) fn publish_lagging_watchers(
         &self,
         context: &Context,
-        has_any: bool,
+        has_lagging: bool,
     ) -> u64 {
-        if !self.has_lagging.replace(has_any) && !has_any {
+        let had_lagging = self.has_lagging.replace(has_lagging);
+        if !had_lagging && !has_lagging {
             return 0;
         }
         let hub = context.watch_driver.hub.borrow();
         let streams = self.watch_streams.borrow();
-        let current = context.reader().current_revision();
+        let current_revision = context.reader().current_revision();
         let now_ms = context.now_ms();
-        let before = self.awaited.take();
+        let awaited_before = self.awaited.take();
         let mut awaited = BTreeMap::new();
-        let mut lags = Vec::new();
+        let mut lagging = Vec::new();
+        let mut lag_ms = 0;
         for (id, call) in &*streams {
-            if let Some(lag @ (_, revisions)) = hub.lag_of(*id) {
-                let lacked = before
-                    .get(id)
-                    .filter(|(revision, _)| *revision > current - revisions);
-                awaited.insert(*id, *lacked.unwrap_or(&(current, now_ms)));
-                lags.push((lag, call));
-            }
+            let Some((range, revisions_behind)) = hub.lag_of(*id) else {
+                continue;
+            };
+            // The wait continues while the stream lacks the revision that it awaited before. Otherwise a new one starts.
+            let reached_revision = current_revision - revisions_behind;
+            let wait = match awaited_before.get(id) {
+                Some(wait) if wait.revision > reached_revision => *wait,
+                _ => AwaitedRevision {
+                    revision: current_revision,
+                    since_ms: now_ms,
+                },
+            };
+            lag_ms = lag_ms.max(now_ms - wait.since_ms);
+            awaited.insert(*id, wait);
+            lagging.push((revisions_behind, range, call));
         }
-        let lag_ms = awaited
-            .values()
-            .map(|(_, since_ms)| now_ms - since_ms)
-            .max();
         self.awaited.set(awaited);
-        lags.sort_by_key(|((_, revisions), _)| -revisions);
-        let watchers = lags
+        lagging.sort_by_key(|(revisions_behind, ..)| -revisions_behind);
+        lagging.truncate(LAGGING_MAX);
+        let watchers = lagging
             .into_iter()
-            .take(LAGGING_MAX)
-            .map(|(((key, end), revisions), call)| LaggingWatcher {
+            .map(|(revisions, (key, end), call)| LaggingWatcher {
                 client: client_of(context, call),
                 keys: range_text(key, end, KEY_BYTES_MAX),
                 revisions,
@@ -131,7 +147,7 @@ impl Observer {
             .traffic
             .lock()
             .set_lagging(self.thread, watchers.collect());
-        lag_ms.unwrap_or(0)
+        lag_ms
     }
 }
 
@@ -164,19 +180,25 @@ pub(in crate::service) fn count_events(
         bytes: amount(bytes),
         ..Counts::default()
     };
-    if let Some(observer) = context.observer.as_ref().filter(|_| events > 0)
-        && let Some(weight) = observer.weigh(Instant::now(), &counts)
-    {
-        let responses = match part {
-            ResponsePart::Messages(responses) => &responses[..],
-            ResponsePart::Begin { .. } | ResponsePart::Events(_) => &[],
-        };
-        let hub = context.watch_driver.hub.borrow();
-        let ranges = responses
-            .iter()
-            .filter_map(|response| hub.range_of(stream, response.watch_id));
-        let ranges = Vec::from_iter(ranges);
-        let shares = Share::equal(&ranges, &counts);
-        observer.record(client_of(context, call), shares, &counts, weight);
+    let Some(observer) = &context.observer else {
+        return;
+    };
+    if events == 0 {
+        return;
     }
+    let Some(weight) = observer.weigh(Instant::now(), &counts) else {
+        return;
+    };
+    // The parts of a large response are counted without a key range.
+    let responses = match part {
+        ResponsePart::Messages(responses) => &responses[..],
+        ResponsePart::Begin { .. } | ResponsePart::Events(_) => &[],
+    };
+    let hub = context.watch_driver.hub.borrow();
+    let ranges: Vec<_> = responses
+        .iter()
+        .filter_map(|response| hub.range_of(stream, response.watch_id))
+        .collect();
+    let shares = Share::equal(&ranges, &counts);
+    observer.record(client_of(context, call), shares, &counts, weight);
 }

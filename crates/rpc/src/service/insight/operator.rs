@@ -28,7 +28,8 @@ const DELETED_KEYS_MAX: usize = 200;
 const DELETED_BYTES_MAX: usize = 256 << 10;
 const DELETED_STEPS_MAX: usize = 1_000;
 
-/// Returns the records of each member with its name, and the members that have told nothing, with the reasons.
+/// Asks all members for their records. Returns those with the names of their members, sorted by name, and a line with the
+/// reason for each member that has not answered.
 pub(super) async fn gather(
     context: &Context,
     observer: &Observer,
@@ -41,68 +42,82 @@ pub(super) async fn gather(
         if id == context.handles.view.member_id() {
             return Ok((name, observer.insight.records(request)));
         }
-        let told = observer.link.ask_member(id, RECORDS_TOPIC, body.clone());
-        let reason = match told.await.map(|json| serde_json::from_slice(&json)) {
-            Ok(Ok(records)) => return Ok((name, records)),
-            Ok(Err(_)) => "its response is malformed".to_owned(),
+        let response = observer.link.ask_member(id, RECORDS_TOPIC, body.clone());
+        let reason = match response.await {
+            Ok(json) => match serde_json::from_slice(&json) {
+                Ok(records) => return Ok((name, records)),
+                Err(_) => "its response is malformed".to_owned(),
+            },
             Err(MemberError::Foreign) => "it is etcd or an earlier release".to_owned(),
             Err(MemberError::Other(error)) => error,
         };
         Err(format!("{name}: {reason}"))
     };
-    let mut found = Vec::new();
+    let mut records_by_member = Vec::new();
     let mut missing = Vec::new();
-    for told in join_all(context.handles.view.members().iter().map(ask)).await {
-        match told {
-            Ok(records) => found.push(records),
+    for result in join_all(context.handles.view.members().iter().map(ask)).await {
+        match result {
+            Ok(named_records) => records_by_member.push(named_records),
             Err(reason) => missing.push(reason),
         }
     }
-    found.sort_by(|a, b| a.0.cmp(&b.0));
-    (found, missing)
+    records_by_member.sort_by(|(name, _), (other_name, _)| name.cmp(other_name));
+    (records_by_member, missing)
 }
 
+/// Handles `Events`: merges the events of all members since the requested time.
 pub(super) async fn events(
     context: &Context,
     observer: &Observer,
     request: EventsRequest,
 ) -> Message {
-    let (found, missing) = gather(context, observer, &RecordsRequest::Events).await;
-    let mut events = events::merge(found.into_iter().map(|(name, told)| (name, told.events)));
+    let (records_by_member, missing) = gather(context, observer, &RecordsRequest::Events).await;
+    let events_by_member = records_by_member
+        .into_iter()
+        .map(|(name, records)| (name, records.events));
+    let mut events = events::merge(events_by_member);
     events.retain(|event| event.unix_ms >= request.since_unix_ms);
     Message::encode(&EventsResponse { events, missing })
 }
 
+/// Handles `LastDay`: responds with each member's samples of the last day.
 pub(super) async fn last_day(context: &Context, observer: &Observer) -> Message {
-    let (found, missing) = gather(context, observer, &RecordsRequest::Day).await;
-    let members = found
+    let (records_by_member, missing) = gather(context, observer, &RecordsRequest::Day).await;
+    let members = records_by_member
         .into_iter()
-        .map(|(name, told)| MemberDay { name, ..told.day });
+        .map(|(name, records)| MemberDay {
+            name,
+            ..records.day
+        });
     let members = members.collect();
     Message::encode(&LastDayResponse { members, missing })
 }
 
+/// Handles `DeletedKeys`: lists a page of the deleted keys below a prefix, which the caller must be allowed to read.
 pub(super) async fn deleted_keys(
     context: &Context,
     call: &Call,
     request: DeletedKeysRequest,
 ) -> Result<Message, Status> {
-    let all = prefix_request(&request.prefix);
-    context.authorize(&context.identity(call).await?, &Operation::Range(&all))?;
+    let below_prefix = prefix_request(&request.prefix);
+    let identity = context.identity(call).await?;
+    context.authorize(&identity, &Operation::Range(&below_prefix))?;
     let values = rules(InsightMethod::DeletedKeys).reserved_values;
     let permit = reserve(context, call, values).await?;
     let reader = context.reader().blocking();
-    let range = KeyRange::from_wire(&all.key.max(request.from.into()), &all.range_end);
+    let page_start = below_prefix.key.max(request.from.into());
+    let range = KeyRange::from_wire(&page_start, &below_prefix.range_end);
     let list = move || Ok(Message::encode(&find_deleted(&reader, range)).with_permit(permit));
     context.pool(call).step(list).await
 }
 
+/// Returns the first deleted keys of `range`. If a limit ends the page, `next` is the key at which the next page starts.
 fn find_deleted(reader: &Reader, mut range: KeyRange) -> DeletedKeysResponse {
     let mut response = DeletedKeysResponse::default();
     let mut bytes = 0;
     for _ in 0..DELETED_STEPS_MAX {
-        let (found, rest) = reader.deleted_keys(&range);
-        for (key, revision) in found {
+        let (deleted, remaining_range) = reader.deleted_keys(&range);
+        for (key, revision) in deleted {
             if response.keys.len() == DELETED_KEYS_MAX || bytes >= DELETED_BYTES_MAX {
                 response.next = key;
                 return response;
@@ -110,8 +125,8 @@ fn find_deleted(reader: &Reader, mut range: KeyRange) -> DeletedKeysResponse {
             bytes += key.len();
             response.keys.push(DeletedKey { key, revision });
         }
-        match rest {
-            Some(rest) => range = rest,
+        match remaining_range {
+            Some(remaining_range) => range = remaining_range,
             None => return response,
         }
     }
@@ -119,22 +134,25 @@ fn find_deleted(reader: &Reader, mut range: KeyRange) -> DeletedKeysResponse {
     response
 }
 
-/// Takes a reading at the start, and at each full minute.
+/// Adds a reading of the metrics and the traffic to the member's last day: at the start, and at each full minute.
 pub(super) async fn sample_day(context: Rc<Context>, insight: Arc<Insight>) {
+    /// Time by which the timer may end before the minute. That minute must not be sampled again.
+    const EARLY_MS_MAX: u64 = 500;
     loop {
         let registry = context.registry.clone();
-        let own = insight.clone();
-        let read = move || {
+        let sampled = insight.clone();
+        let take_reading = move || {
             let reading = Reading {
-                unix_ms: (own.unix_time_ms)(),
+                unix_ms: (sampled.unix_time_ms)(),
                 metrics: select_metrics(&registry.render()),
-                traffic: own.traffic.lock().total(),
+                traffic: sampled.traffic.lock().total(),
             };
-            own.day.lock().add(reading);
+            sampled.day.lock().add(reading);
         };
-        let _ = context.resources.threads.run(read).await;
-        // The timer may end a little before the minute.
-        let wait_ms = SAMPLE_MS + 500 - ((insight.unix_time_ms)() + 500) % SAMPLE_MS;
+        let _ = context.resources.threads.run(take_reading).await;
+        let now_ms = (insight.unix_time_ms)();
+        let next_minute_ms = ((now_ms + EARLY_MS_MAX) / SAMPLE_MS + 1) * SAMPLE_MS;
+        let wait_ms = next_minute_ms - now_ms;
         tokio::time::sleep(Duration::from_millis(wait_ms)).await;
     }
 }

@@ -1,5 +1,6 @@
 //! Keys and other names in requests, and numbers in responses.
 use std::fmt::Write as _;
+use std::iter;
 
 use bytes::{Buf as _, Bytes};
 use prost::Message as _;
@@ -48,15 +49,20 @@ pub(super) struct ResponseHead {
 }
 
 impl ResponseHead {
+    /// Decodes the start of an encoded response. Returns `None` if it does not begin with a header.
     pub(super) fn of(response: &Message) -> Option<Self> {
-        let mut rest = response.first_bytes().strip_prefix(&[1 << 3 | 2])?;
-        let header = pb::ResponseHeader::decode_length_delimited(&mut rest).ok()?;
-        let number = rest
-            .strip_prefix(&[2 << 3])
-            .and_then(|mut rest| decode_varint(&mut rest).ok());
+        /// Protobuf tags of field 1 as a message, and of field 2 as a varint.
+        const HEADER_TAG: u8 = 1 << 3 | 2;
+        const NUMBER_TAG: u8 = 2 << 3;
+        let mut unread = response.first_bytes().strip_prefix(&[HEADER_TAG])?;
+        let header = pb::ResponseHeader::decode_length_delimited(&mut unread).ok()?;
+        let number = match unread.strip_prefix(&[NUMBER_TAG]) {
+            Some(mut varint) => decode_varint(&mut varint).unwrap_or(0),
+            None => 0,
+        };
         Some(Self {
-            revision: Some(header.revision).filter(|revision| *revision != 0),
-            number: number.unwrap_or(0),
+            revision: (header.revision != 0).then_some(header.revision),
+            number,
         })
     }
 }
@@ -79,10 +85,12 @@ pub(super) struct Operation {
 }
 
 /// Returns the lowest level of the audit log that may have calls of a method.
-pub(super) fn level_of(method: Method, own: Option<InsightMethod>) -> Level {
+pub(super) fn level_of(method: Method, insight_method: Option<InsightMethod>) -> Level {
     use Method as M;
+    if let Some(insight_method) = insight_method {
+        return rules(insight_method).audit_level;
+    }
     match method {
-        _ if let Some(own) = own => rules(own).audit_level,
         M::KvPut | M::KvDeleteRange | M::KvTxn | M::LeaseGrant | M::LeaseRevoke => Level::Writes,
         M::LockLock
         | M::LockUnlock
@@ -114,7 +122,7 @@ impl Described {
         succeeded: Option<bool>,
         outcomes: &[Outcome],
     ) -> Self {
-        let mut this = Self {
+        let mut described = Self {
             level: level_of(method, None),
             ranges: Vec::new(),
             has_deletion: false,
@@ -137,22 +145,27 @@ impl Described {
         };
         let only_reads = match &request {
             Some(Request::RequestTxn(txn)) => is_read_only(txn),
-            _ => {
-                method == Method::MaintenanceAlarm
-                    && decode(body).is_ok_and(|alarm: pb::AlarmRequest| alarm.action == 0)
+            _ if method == Method::MaintenanceAlarm => {
+                let get = i32::from(pb::alarm_request::AlarmAction::Get);
+                decode::<pb::AlarmRequest>(body).is_ok_and(|alarm| alarm.action == get)
             }
+            _ => false,
         };
         if only_reads {
-            this.level = Level::All;
+            described.level = Level::All;
         }
-        let outcomes = succeeded
-            .map(|succeeded| Outcome::Txn { succeeded })
-            .into_iter()
-            .chain(outcomes.iter().copied());
-        this.add(request, &mut outcomes.take_while(|_| succeeded.is_some()));
-        this
+        match succeeded {
+            Some(succeeded) => {
+                // The notes have the outcomes of the transaction's operations, but not its own.
+                let txn_outcome = iter::once(Outcome::Txn { succeeded });
+                described.add(request, &mut txn_outcome.chain(outcomes.iter().copied()));
+            }
+            None => described.add(request, &mut iter::empty()),
+        }
+        described
     }
 
+    /// Adds the range of an operation with its traffic, or those of a transaction. Each takes the next of `outcomes`.
     fn add(&mut self, request: Option<Request>, outcomes: &mut impl Iterator<Item = Outcome>) {
         let Some(request) = request else { return };
         let mut counts = Counts::default();
@@ -181,6 +194,7 @@ impl Described {
         self.ranges.push(Operation { key, end, counts });
     }
 
+    /// Adds the operations of the branch that ran, or of both branches if the outcome is unknown.
     fn add_txn(&mut self, txn: pb::TxnRequest, outcomes: &mut impl Iterator<Item = Outcome>) {
         let operations = match outcomes.next() {
             Some(Outcome::Txn { succeeded: true }) => txn.success,
@@ -205,28 +219,35 @@ impl Described {
         }
     }
 
-    /// Adds the operations to the bytes and scanned keys of the call, and divides these among its ranges by their own sizes.
+    /// Sets the numbers of reads and writes in the counts of the `call`, and splits these counts among its ranges.
     pub(super) fn shares(&self, call: &mut Counts) -> Vec<Share<'_>> {
-        let mut known = Counts::default();
-        self.ranges
-            .iter()
-            .for_each(|range| known.add(&range.counts, 1.0));
-        (call.reads, call.writes) = match self.level {
-            _ if !self.ranges.is_empty() => (known.reads, known.writes),
-            Level::All => (1.0, 0.0),
-            Level::Writes | Level::Admin => (0.0, 1.0),
-        };
-        // The rest is framing, or a large response whose parts were not noted. The reads have that.
-        let takers = if known.reads > 0.0 {
-            known.reads
+        let mut attributed = Counts::default();
+        for range in &self.ranges {
+            attributed.add(&range.counts, 1.0);
+        }
+        (call.reads, call.writes) = if !self.ranges.is_empty() {
+            (attributed.reads, attributed.writes)
+        } else if self.level == Level::All {
+            (1.0, 0.0)
         } else {
-            known.writes
+            (0.0, 1.0)
         };
+        // The call also has framing, and maybe a large response whose parts were not noted. The reads share that equally,
+        // or the writes if there are no reads.
+        let has_reads = attributed.reads > 0.0;
+        let sharer_count = if has_reads {
+            attributed.reads
+        } else {
+            attributed.writes
+        };
+        let extra_bytes = (call.bytes - attributed.bytes).max(0.0) / sharer_count;
+        let extra_scanned = (call.scanned - attributed.scanned).max(0.0) / sharer_count;
         let shares = self.ranges.iter().map(|range| {
             let mut counts = range.counts;
-            if counts.reads > 0.0 || known.reads == 0.0 {
-                counts.bytes += (call.bytes - known.bytes).max(0.0) / takers;
-                counts.scanned += (call.scanned - known.scanned).max(0.0) / takers;
+            let is_read = counts.reads > 0.0;
+            if is_read || !has_reads {
+                counts.bytes += extra_bytes;
+                counts.scanned += extra_scanned;
             }
             Share {
                 key: &range.key,
@@ -247,39 +268,46 @@ pub(super) fn target_of(method: Method, body: &Bytes) -> String {
     text.trim_end().to_owned()
 }
 
+/// Appends `name=value ` for each field of an encoded message that is listed in [`NAMES`] or [`IDS`], also in nested messages.
+/// Stops and returns `None` at the first field that cannot be decoded.
 fn push_fields(text: &mut String, descriptor: &MessageDescriptor, mut bytes: &[u8]) -> Option<()> {
     while bytes.has_remaining() && text.len() < TARGET_BYTES_MAX {
         let (number, wire_type) = decode_key(&mut bytes).ok()?;
-        let value = decode_varint(&mut bytes).ok()?;
-        let len = match wire_type {
+        // This is the value of a number, or the length of any other content.
+        let varint = decode_varint(&mut bytes).ok()?;
+        let content_len = match wire_type {
             WireType::Varint => 0,
-            WireType::LengthDelimited => usize::try_from(value).ok()?,
+            WireType::LengthDelimited => usize::try_from(varint).ok()?,
             _ => return None,
         };
-        let content;
-        (content, bytes) = bytes.split_at_checked(len)?;
-        let Some(field) = descriptor
-            .field(number)
-            .filter(|field| NAMES.iter().chain(&IDS).any(|name| *name == field.name))
-        else {
+        let content = bytes.split_off(..content_len)?;
+        let Some(field) = descriptor.field(number) else {
             continue;
         };
+        let name: &str = &field.name;
+        let is_id = IDS.contains(&name);
+        if !is_id && !NAMES.contains(&name) {
+            continue;
+        }
         let value = match field.field_type {
             FieldType::Message(inner) => {
                 push_fields(text, inner.get(), content);
                 continue;
             }
             FieldType::String | FieldType::Bytes => escape_start(content, KEY_BYTES_MAX),
-            FieldType::Enum(names) => names.get().name(i32::try_from(value).ok()?)?.to_owned(),
-            _ if IDS.contains(&&*field.name) => format!("{value:016x}"),
-            _ => value.cast_signed().to_string(),
+            FieldType::Enum(enum_type) => {
+                let variant = i32::try_from(varint).ok()?;
+                enum_type.get().name(variant)?.to_owned()
+            }
+            _ if is_id => format!("{varint:016x}"),
+            _ => varint.cast_signed().to_string(),
         };
-        let _ = write!(text, "{}={value} ", field.name);
+        let _ = write!(text, "{name}={value} ");
     }
     Some(())
 }
 
-/// Returns the number of keys in a range, without visiting them.
+/// Returns the number of keys in a range, without visiting them. Returns 0 if a small read cannot count them.
 pub(in crate::service) fn keys_in(context: &Context, key: &Bytes, end: &Bytes) -> u64 {
     let request = pb::RangeRequest {
         key: key.clone(),

@@ -25,6 +25,7 @@ pub(super) enum Access {
     Keys,
 }
 
+/// Returns the rules of a method. The columns of each row are the fields of [`Rules`].
 pub(super) fn rules(method: InsightMethod) -> Rules {
     use InsightMethod as M;
     let row = |access, reserved_values, audit_level, audit_target| Rules {

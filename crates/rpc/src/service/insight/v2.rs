@@ -23,6 +23,7 @@ pub(in crate::service) struct ObservedV2<'a> {
 }
 
 impl<'a> ObservedV2<'a> {
+    /// Starts to observe a request, and sets the method name under which its write is recorded. Reads never use that name.
     pub(in crate::service) fn begin(
         context: &'a Context,
         call: &mut Call,
@@ -42,18 +43,22 @@ impl<'a> ObservedV2<'a> {
         }
     }
 
+    /// Writes the audit line of the request, if the level of `log` includes it.
     fn write_line(&self, log: &AuditLog, unix_ms: u64, user: &str) {
         let path = self.head.uri.path();
         let is_key = path.trim_start_matches('/').starts_with("v2/keys");
-        let level = match (self.head.method.is_safe(), is_key) {
-            (true, _) => Level::All,
-            (false, true) => Level::Writes,
-            (false, false) => Level::Admin,
+        let level = if self.head.method.is_safe() {
+            Level::All
+        } else if is_key {
+            Level::Writes
+        } else {
+            Level::Admin
         };
         let is_ok = self.status.is_some_and(|status| status.is_success());
         let canceled = Status::CONTEXT_CANCELED;
-        // A write of a key has the line of its revision.
-        if level > log.level || level == Level::Writes && is_ok {
+        // The raft loop writes the line of a successful write of a key.
+        let has_revision_line = level == Level::Writes && is_ok;
+        if level > log.level || has_revision_line {
             return;
         }
         let line = Line {
@@ -68,19 +73,21 @@ impl<'a> ObservedV2<'a> {
             },
             ..Line::default()
         };
-        // The cluster fails only after the request was authorized. Statistics and lists of members need no right.
+        // Only requests that have passed a permission check bypass the rate limit. The cluster can fail only after that
+        // check. Statistics and lists of members need no permission.
         let is_authorized = is_ok || self.status == Some(StatusCode::INTERNAL_SERVER_ERROR);
-        let is_account = ["/v2/auth/users", "/v2/auth/roles"]
-            .iter()
-            .any(|start| path.starts_with(start));
-        match is_authorized && (is_key || is_account || level == Level::Admin) {
-            true => log.record(unix_ms, &line),
-            false => log.record_limited(unix_ms, "", &line),
+        let is_account = path.starts_with("/v2/auth/users") || path.starts_with("/v2/auth/roles");
+        let needs_permission = is_key || is_account || level == Level::Admin;
+        if is_authorized && needs_permission {
+            log.record(unix_ms, &line);
+        } else {
+            log.record_limited(unix_ms, "", &line);
         }
     }
 }
 
 impl Drop for ObservedV2<'_> {
+    /// Records the finished request in the traffic statistics and the audit log.
     fn drop(&mut self) {
         let Some(observer) = self.context.observer.as_ref() else {
             return;
@@ -92,9 +99,10 @@ impl Drop for ObservedV2<'_> {
             user => user,
         };
         let mut counts = Counts::default();
-        match self.head.method.is_safe() {
-            true => counts.reads = 1.0,
-            false => counts.writes = 1.0,
+        if self.head.method.is_safe() {
+            counts.reads = 1.0;
+        } else {
+            counts.writes = 1.0;
         }
         if let Some(weight) = observer.weigh(Instant::now(), &counts) {
             let client = Client::new(user, call.origin().remote, call.library());

@@ -22,6 +22,7 @@ pub(super) async fn replicate(
     request: pb::TxnRequest,
 ) -> Result<Message, Status> {
     let request = Arc::new(request);
+    // The guarded transaction of the previous attempt.
     let mut previous = None;
     let pool = context.pool(&call);
     for _ in 0..ATTEMPTS_MAX {
@@ -29,17 +30,18 @@ pub(super) async fn replicate(
         let identity = context.identity(&call).await?;
         context.authorize(&identity, &Operation::ReadOnlyTxn(&request))?;
         let reader = context.reader().blocking();
-        let asked = request.clone();
+        let unguarded = request.clone();
         let guarded = pool
-            .step(move || reader.guard_txn(&asked, LARGE_READ))
+            .step(move || reader.guard_txn(&unguarded, LARGE_READ))
             .await?;
         let guarded = guarded.ok_or(Status::PUT_OF_DELETED_KEY)?;
         if previous.as_ref() == Some(&guarded) && has_lease(&request) {
-            // The branches are the same, so a lease of the caller is missing.
+            // The branches are the same, so the guard has not failed. One of the caller's own leases is missing.
             return Err(Status::LEASE_NOT_FOUND);
         }
         let response = replicate_txn(&context, &call, guarded.clone());
         match response.wait().await {
+            // A guard reports other branches with this error.
             Err(status) if status == Status::LEASE_NOT_FOUND => previous = Some(guarded),
             result => return result,
         }

@@ -54,9 +54,11 @@ pub(super) fn replicate_in_turn(
     cost_bytes: i64,
     replicate: impl FnOnce(&Rc<Context>, &Call) -> UnaryResponse + 'static,
 ) -> UnaryResponse {
-    let share_bytes = PROPOSED_BYTES_MAX / context.registry.threads().max(1);
-    let permits = kept_bytes.div_ceil(share_bytes.div_ceil(THREAD_PERMITS as usize));
-    let permits = u32::try_from(permits).map_or(THREAD_PERMITS, |n| n.min(THREAD_PERMITS));
+    let thread_share_bytes = PROPOSED_BYTES_MAX / context.registry.threads().max(1);
+    let bytes_per_permit = thread_share_bytes.div_ceil(THREAD_PERMITS as usize);
+    let permits = u32::try_from(kept_bytes.div_ceil(bytes_per_permit)).unwrap_or(u32::MAX);
+    // A request that exceeds the thread's share takes all of it, and so runs alone.
+    let permits = permits.min(THREAD_PERMITS);
     let context = context.clone();
     let call = call.clone();
     UnaryResponse::later(async move {

@@ -93,17 +93,22 @@ impl ReadRequest for pb::RangeRequest {
         begun: Instant,
         result: Result<(Message, usize), Status>,
     ) -> Result<Message, Status> {
-        if let Ok((_, returned)) = &result {
+        if let Ok((_, returned_count)) = &result {
             let filters = [
                 self.min_mod_revision,
                 self.max_mod_revision,
                 self.min_create_revision,
                 self.max_create_revision,
             ];
-            let examines_all =
-                !self.range_end.is_empty() && (self.sort_target != 0 || filters != [0; 4]);
-            let count = examines_all.then(|| keys_in(context, &self.key, &self.range_end));
-            context.raft_client.notes.borrow_mut().scanned += count.unwrap_or(*returned as u64);
+            let has_filter = filters.iter().any(|revision| *revision != 0);
+            let sorts_by_key = self.sort_target == i32::from(pb::range_request::SortTarget::Key);
+            // To filter a range, or to sort it by another field, the read must examine all of its keys.
+            let scanned = if !self.range_end.is_empty() && (has_filter || !sorts_by_key) {
+                keys_in(context, &self.key, &self.range_end)
+            } else {
+                *returned_count as u64
+            };
+            context.raft_client.notes.borrow_mut().scanned += scanned;
         }
         read_metrics::record_range(context, begun, self, result)
     }
@@ -139,14 +144,14 @@ impl ReadRequest for pb::TxnRequest {
         begun: Instant,
         result: Result<(Message, Self::Summary), Status>,
     ) -> Result<Message, Status> {
-        let result = result.map(|(answer, (summary, outcomes))| {
-            context
-                .raft_client
-                .notes
-                .borrow_mut()
-                .set_outcomes(outcomes);
-            (answer, summary)
-        });
+        let result = match result {
+            Ok((response, (counts, outcomes))) => {
+                let mut notes = context.raft_client.notes.borrow_mut();
+                notes.set_outcomes(outcomes);
+                Ok((response, counts))
+            }
+            Err(status) => Err(status),
+        };
         read_metrics::record_txn(context, begun, self, result)
     }
 }

@@ -28,12 +28,14 @@ pub(super) enum ResponseSize {
 
 impl ResponseSize {
     pub(super) fn of_put(reader: &Reader, put: &pb::PutRequest) -> Self {
-        match put.prev_kv {
-            true => Self::of_record(reader, &put.key),
-            false => Self::Small,
+        if put.prev_kv {
+            Self::of_record(reader, &put.key)
+        } else {
+            Self::Small
         }
     }
 
+    /// Returns the size for a deletion. The previous key-values of a range must be measured later.
     pub(super) fn of_delete(reader: &Reader, delete: &pb::DeleteRangeRequest) -> Self {
         if !delete.prev_kv {
             return Self::Small;
@@ -48,6 +50,7 @@ impl ResponseSize {
         })
     }
 
+    /// Returns the size for a transaction. It is unknown if measuring it may take long or needs the disk.
     pub(super) fn of_txn(reader: &Reader, txn: &pb::TxnRequest) -> Self {
         if may_read_much(txn) {
             return Self::Unknown(txn.clone());
@@ -106,13 +109,15 @@ impl ResponseSize {
             }
             known => known,
         };
-        match (size.try_reserve(call), size) {
-            (None, Self::Bytes(bytes)) => {
-                let usage = context.pool(call).usage;
-                usage.reserve(kib(bytes)).await.map(ResponseMemory::Large)
-            }
-            (memory, _) => Ok(memory.unwrap_or(ResponseMemory::None)),
+        if let Some(memory) = size.try_reserve(call) {
+            return Ok(memory);
         }
+        let Self::Bytes(bytes) = size else {
+            return Ok(ResponseMemory::None);
+        };
+        // The budget for unread responses has no room, so wait for the budget for large responses.
+        let usage = context.pool(call).usage;
+        usage.reserve(kib(bytes)).await.map(ResponseMemory::Large)
     }
 }
 
@@ -169,12 +174,13 @@ async fn reserve_large(
     if let Some(permit) = permit {
         return Ok(ResponseMemory::Large(permit));
     }
+    // The response exceeds the limit. Find out whether by its keys or by its bytes, for the error.
     let reader = context.reader().blocking();
-    let most = response_limit(context.options.max_request_bytes);
-    if pool
-        .step(move || Ok(reader.examines_too_many_keys(&request, most)))
-        .await?
-    {
+    let limit = response_limit(context.options.max_request_bytes);
+    let has_too_many_keys = pool
+        .step(move || Ok(reader.examines_too_many_keys(&request, limit)))
+        .await?;
+    if has_too_many_keys {
         return Err(Status::READS_TOO_MUCH);
     }
     Err(Status::ANSWER_WOULD_BE_TOO_LARGE)
@@ -189,11 +195,11 @@ async fn measure_and_reserve(
 ) -> Result<Option<MemoryPermit>, Status> {
     let reader = context.reader().blocking();
     let request = request.clone();
-    let most = response_limit(context.options.max_request_bytes);
-    let measure = move |limit: ReadLimit| {
+    let largest = response_limit(context.options.max_request_bytes);
+    let measure = move |budget: ReadLimit| {
         let limit = ReadLimit {
-            bytes_max: limit.bytes_max.min(most.bytes_max),
-            ..most
+            bytes_max: budget.bytes_max.min(largest.bytes_max),
+            ..largest
         };
         match reader.response_bytes(&request, limit) {
             Err(Error::TooLarge) => Err(Error::TooLarge),
@@ -202,10 +208,11 @@ async fn measure_and_reserve(
         }
     };
     let measured = pool
-        .read_with_growing_budget(kib(most.bytes_max), measure)
+        .read_with_growing_budget(kib(largest.bytes_max), measure)
         .await?;
-    Ok(measured.map(|(bytes, mut permit)| {
-        permit.shrink(bytes);
-        permit
-    }))
+    let Some((bytes, mut permit)) = measured else {
+        return Ok(None);
+    };
+    permit.shrink(bytes);
+    Ok(Some(permit))
 }

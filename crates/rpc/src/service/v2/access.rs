@@ -96,9 +96,11 @@ impl Api {
     ) -> Result<(), Error> {
         self.check_v3_permission()?;
         let origin = exchange.call.origin();
-        if matches!(need, Need::Nothing)
-            || !self.read(origin, |tree| tree.is_auth_enabled()).await?
-        {
+        if matches!(need, Need::Nothing) {
+            return Ok(());
+        }
+        let has_v2_auth = self.read(origin, |tree| tree.is_auth_enabled()).await?;
+        if !has_v2_auth {
             return Ok(());
         }
         let user = Box::pin(self.identify(exchange)).await?;
@@ -162,10 +164,10 @@ impl Api {
 /// Returns the name and the password in the header `Authorization`, or `None` if it is not valid basic authentication.
 pub(super) fn basic_credentials(header: &[u8]) -> Option<(String, String)> {
     let (scheme, encoded) = header.split_at_checked("Basic ".len())?;
-    let decoded = STANDARD
-        .decode(encoded)
-        .ok()
-        .filter(|_| scheme.eq_ignore_ascii_case(b"Basic "))?;
+    if !scheme.eq_ignore_ascii_case(b"Basic ") {
+        return None;
+    }
+    let decoded = STANDARD.decode(encoded).ok()?;
     let (name, password) = str::from_utf8(&decoded).ok()?.split_once(':')?;
     Some((name.to_owned(), password.to_owned()))
 }
@@ -173,26 +175,32 @@ pub(super) fn basic_credentials(header: &[u8]) -> Option<(String, String)> {
 /// Logs a warning if only one of v2 and v3 authentication is on, or if the v2 API may not read its keys. Checks
 /// periodically until the member stops, and warns again only after a change.
 pub(super) async fn warn_of_weak_settings(api: Rc<Api>) {
-    let mut last = None;
+    let mut last_warning = None;
     while api.context.is_serving() {
         let has_v2_auth = api.read(CallOrigin::UNKNOWN, |tree| tree.is_auth_enabled());
         let has_v2_auth = has_v2_auth.await.unwrap_or(false);
-        let warning = match (has_v2_auth, api.context.auth().is_enabled()) {
-            (true, false) => Some(
+        let has_v3_auth = api.context.auth().is_enabled();
+        let warning = if has_v2_auth && !has_v3_auth {
+            Some(
                 "v2 authentication is enabled, but v3 authentication is disabled; every v3 client can read and change all v2 keys, users and password hashes",
-            ),
-            (_, true) if api.check_v3_permission().is_err() => Some(
+            )
+        } else if has_v3_auth && api.check_v3_permission().is_err() {
+            Some(
                 "v3 authentication is enabled, and the v3 user v2-api may not read the v2 keys; the v2 API rejects all requests",
-            ),
-            (false, true) => Some(
+            )
+        } else if has_v3_auth && !has_v2_auth {
+            Some(
                 "v3 authentication is enabled, but v2 authentication is disabled; every v2 client can use all v2 keys",
-            ),
-            _ => None,
+            )
+        } else {
+            None
         };
-        if let Some(warning) = warning.filter(|_| warning != last) {
+        if warning != last_warning
+            && let Some(warning) = warning
+        {
             tracing::warn!("{warning}");
         }
-        last = warning;
+        last_warning = warning;
         tokio::time::sleep(SETTINGS_CHECK_INTERVAL).await;
     }
 }

@@ -19,8 +19,8 @@ pub(super) async fn respond(api: &Api, mut exchange: Exchange<'_>, path: &[u8]) 
         Err(error) => return response::error(&error),
     };
     let is_list = matches!(target, AuthTarget::Users | AuthTarget::Roles);
-    if let Some(rejection) = exchange.reject_method(if is_list { "GET" } else { "GET,PUT,DELETE" })
-    {
+    let allowed_methods = if is_list { "GET" } else { "GET,PUT,DELETE" };
+    if let Some(rejection) = exchange.reject_method(allowed_methods) {
         return rejection;
     }
     let call = match exchange.method() {
@@ -28,8 +28,9 @@ pub(super) async fn respond(api: &Api, mut exchange: Exchange<'_>, path: &[u8]) 
         "DELETE" => AuthCall::Delete,
         _ => AuthCall::Get,
     };
-    let is_open = call == AuthCall::Get && target == AuthTarget::Enable;
-    let need = if is_open { Need::Nothing } else { Need::Root };
+    // Anybody may ask whether authentication is enabled.
+    let is_public = call == AuthCall::Get && target == AuthTarget::Enable;
+    let need = if is_public { Need::Nothing } else { Need::Root };
     if let Err(error) = api.authorize(&exchange, need).await {
         return response::error(&to_message(error));
     }

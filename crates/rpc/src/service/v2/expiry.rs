@@ -32,12 +32,14 @@ pub(super) async fn run(api: Rc<Api>) {
         if queue.is_leader() != is_leader {
             queue = ExpiryQueue::new(is_leader);
         }
-        let has_more = step(&api, &mut queue, &mut next_warning_ms).await;
-        if let (Err(Error::Store(error)), false) = (&has_more, has_failed) {
+        let result = step(&api, &mut queue, &mut next_warning_ms).await;
+        // Only the first of several failures in a row is logged.
+        if !has_failed && let Err(Error::Store(error)) = &result {
             tracing::warn!(%error, "cannot remove expired v2 keys");
         }
-        has_failed = has_more.is_err();
-        if matches!(has_more, Ok(true)) {
+        has_failed = result.is_err();
+        let has_more = matches!(result, Ok(true));
+        if has_more {
             tokio::task::yield_now().await;
         } else {
             tokio::time::sleep(INTERVAL).await;
@@ -54,7 +56,8 @@ async fn step(
 ) -> Result<bool, Error> {
     let context = &api.context;
     let now_ns = api.now_ns();
-    if advance(api, now_ns, queue).await? {
+    let is_queue_behind = advance(api, now_ns, queue).await?;
+    if is_queue_behind {
         return Ok(true);
     }
     if context.handles.view.leader().0 == 0 {
@@ -63,9 +66,9 @@ async fn step(
     let due: Vec<KeyPath> = queue.due(now_ns).take(BATCH_NODES_MAX).cloned().collect();
     let mut removals = Vec::new();
     for path in &due {
-        let node = path.clone();
-        let plan = move |tree: &Tree<'_>| tree.plan_expiry(now_ns, &node);
-        let Some((mut txn, plan)) = api.read(CallOrigin::UNKNOWN, plan).await? else {
+        let due_path = path.clone();
+        let plan_expiry = move |tree: &Tree<'_>| tree.plan_expiry(now_ns, &due_path);
+        let Some((mut txn, plan)) = api.read(CallOrigin::UNKNOWN, plan_expiry).await? else {
             queue.remove(path);
             continue;
         };
@@ -114,10 +117,14 @@ async fn advance(api: &Api, now_ns: i64, queue: &mut ExpiryQueue) -> Result<bool
     if matches!(&result, Err(Error::Store(error)) if error.would_block()) {
         let shared = api.shared.clone();
         let reader = api.context.reader().blocking();
-        let mut lent = std::mem::replace(queue, ExpiryQueue::new(false));
-        let step = move || (lent.advance(now_ns, &shared.layout, &reader), lent);
-        let step = api.context.file_reads.run(CallOrigin::UNKNOWN, step);
-        (result, *queue) = step.await.map_err(cluster_error)?;
+        // The queue moves to the file thread and back. An empty one stands in for it meanwhile.
+        let mut moved_queue = std::mem::replace(queue, ExpiryQueue::new(false));
+        let step = move || {
+            let result = moved_queue.advance(now_ns, &shared.layout, &reader);
+            (result, moved_queue)
+        };
+        let job = api.context.file_reads.run(CallOrigin::UNKNOWN, step);
+        (result, *queue) = job.await.map_err(cluster_error)?;
     }
     result
 }

@@ -125,9 +125,11 @@ async fn list(
             ..limit
         };
         let now_ns = (shared.unix_time_ns)();
-        match Tree::read(&shared.layout, &reader, |tree| {
+        let event = Tree::read(&shared.layout, &reader, |tree| {
             tree.get(now_ns, &path, is_recursive, limit)
-        }) {
+        });
+        // The pool handles errors of the store, and retries with more memory. An error of the v2 API takes the place of the index.
+        match event {
             Ok(event) => Ok((route_body::to_message(event.to_json()), Ok(event.index))),
             Err(Error::Store(error)) => Err(error),
             Err(error) => Ok((route_body::to_message(Vec::new()), Err(error))),
@@ -147,13 +149,16 @@ async fn list(
 async fn replicate(api: &Api, exchange: &Exchange<'_>, write: &Write) -> Result<Event, Error> {
     let context = &api.context;
     let deadline_ms = context.now_ms() + context.request_timeout_ms();
-    let mut is_current = context.handles.view.reads_are_linearizable();
-    let next_number = (write.operation == Operation::CreateInOrder).then(|| {
-        if Rc::strong_count(&api.next_number) == 1 {
+    let mut is_tree_current = context.handles.view.reads_are_linearizable();
+    // Concurrent in-order writes of this thread share a counter, so that they do not all pick the same name.
+    let mut next_number = None;
+    if write.operation == Operation::CreateInOrder {
+        let is_only_writer = Rc::strong_count(&api.next_number) == 1;
+        if is_only_writer {
             api.next_number.set(0);
         }
-        api.next_number.clone()
-    });
+        next_number = Some(api.next_number.clone());
+    }
     loop {
         let number_min = next_number.as_ref().map_or(0, |next| next.get());
         let now_ns = api.now_ns();
@@ -176,10 +181,10 @@ async fn replicate(api: &Api, exchange: &Exchange<'_>, write: &Write) -> Result<
                     return Ok(event);
                 }
             }
-            Err(error) if is_current => return Err(error),
+            Err(error) if is_tree_current => return Err(error),
             Err(_) => context.read_index().await.map_err(cluster_error)?,
         }
-        is_current = true;
+        is_tree_current = true;
         if context.now_ms() >= deadline_ms {
             return Err(cluster_error(Status::TIMEOUT));
         }

@@ -124,10 +124,8 @@ fn read(api: &Api, name: &str) -> Result<Reply, Error> {
         }
         "leader" => {
             let leader = members.iter().find(|member| member.id == view.leader().0);
-            Ok(line(
-                200,
-                to_json(leader.ok_or_else(|| Error::message(503, "During election"))?),
-            ))
+            let leader = leader.ok_or_else(|| Error::message(503, "During election"))?;
+            Ok(line(200, to_json(leader)))
         }
         _ => Err(Error::message(404, "Not found")),
     }
@@ -205,24 +203,26 @@ async fn read_peer_urls(exchange: &mut Exchange<'_>) -> Result<Vec<String>, Erro
 
 /// Returns the error for invalid JSON, with Go's text for the common cases.
 fn json_error(body: &[u8], error: &serde_json::Error) -> Error {
-    let text = error.to_string();
-    let at = error.column().saturating_sub(1);
-    let line = body
-        .split(|byte| *byte == b'\n')
-        .nth(error.line().saturating_sub(1));
-    let found = char::from(line.and_then(|line| line.get(at)).copied().unwrap_or(b' '));
-    let context = if error.is_eof() {
+    if error.is_eof() {
         return Error::message(400, "unexpected end of JSON input");
-    } else if text.starts_with("expected value") {
+    }
+    let text = error.to_string();
+    // serde_json counts lines and columns from 1.
+    let line_index = error.line().saturating_sub(1);
+    let column_index = error.column().saturating_sub(1);
+    let line = body.split(|byte| *byte == b'\n').nth(line_index);
+    let byte = line.and_then(|line| line.get(column_index));
+    let character = char::from(byte.copied().unwrap_or(b' '));
+    let context = if text.starts_with("expected value") {
         "looking for beginning of value"
     } else if text.starts_with("key must be a string") {
         "looking for beginning of object key string"
-    } else if text.starts_with("expected ident") && at == 1 && body.starts_with(b"n") {
+    } else if text.starts_with("expected ident") && column_index == 1 && body.starts_with(b"n") {
         "in literal null (expecting 'u')"
     } else {
         return Error::message(400, text);
     };
-    Error::message(400, format!("invalid character {found:?} {context}"))
+    Error::message(400, format!("invalid character {character:?} {context}"))
 }
 
 /// Replicates a membership change, and returns the member's id. `name` is only used in the error for an unknown member.
@@ -240,21 +240,21 @@ async fn change_members(api: &Api, change: MemberChange, name: &str) -> Result<M
         }
     };
     let timeout = Duration::from_millis(context.request_timeout_ms());
-    let changed = tokio::time::timeout(timeout, changed).await;
-    changed.unwrap_or(Err(Status::TIMEOUT)).map_err(|status| {
-        if status
-            .message()
-            .starts_with(Status::PEER_URL_EXIST.message())
-        {
-            Error::message(409, "membership: peerURL exists")
-        } else if status == Status::MEMBER_NOT_FOUND {
-            no_such_member(name)
-        } else {
-            tracing::warn!(
-                error = status.message(),
-                "failed to change membership through the v2 API"
-            );
-            Error::message(500, "Internal Server Error")
-        }
-    })
+    let status = match tokio::time::timeout(timeout, changed).await {
+        Ok(Ok(id)) => return Ok(id),
+        Ok(Err(status)) => status,
+        Err(_elapsed) => Status::TIMEOUT,
+    };
+    let message = status.message();
+    if message.starts_with(Status::PEER_URL_EXIST.message()) {
+        return Err(Error::message(409, "membership: peerURL exists"));
+    }
+    if status == Status::MEMBER_NOT_FOUND {
+        return Err(no_such_member(name));
+    }
+    tracing::warn!(
+        error = message,
+        "failed to change membership through the v2 API"
+    );
+    Err(Error::message(500, "Internal Server Error"))
 }

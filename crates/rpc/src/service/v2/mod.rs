@@ -164,8 +164,9 @@ impl Route {
             lists_permit: None,
         };
         let endpoint = PATHS.iter().find_map(|(prefix, endpoint)| {
-            let rest = clean.strip_prefix(prefix.as_bytes())?;
-            (rest.is_empty() || rest.starts_with(b"/")).then_some((endpoint, rest))
+            let subpath = clean.strip_prefix(prefix.as_bytes())?;
+            let ends_at_segment = subpath.is_empty() || subpath.starts_with(b"/");
+            ends_at_segment.then_some((endpoint, subpath))
         });
         match endpoint {
             Some((Endpoint::Keys, path)) => {
@@ -210,11 +211,13 @@ impl Api {
         origin: CallOrigin,
         read: impl Fn(&Reader) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        let read = self.context.read(origin, move |reader| match read(reader) {
+        // `Context::read` must see the errors of the store, to repeat a read that needs the file.
+        let job = self.context.read(origin, move |reader| match read(reader) {
             Err(Error::Store(error)) => Err(error),
-            other => Ok(other),
+            v2_result => Ok(v2_result),
         });
-        Box::pin(read).await.map_err(cluster_error)??
+        let store_result = Box::pin(job).await.map_err(cluster_error)?;
+        store_result?
     }
 
     /// Takes the puts out of the transaction of a removal if it would exceed the quota, or if there is a `NOSPACE` alarm.
@@ -222,7 +225,7 @@ impl Api {
         let alarms = self.context.handles.view.alarms();
         let has_alarm = alarms
             .iter()
-            .any(|one| one.alarm == i32::from(AlarmType::Nospace));
+            .any(|alarm| alarm.alarm == i32::from(AlarmType::Nospace));
         if has_alarm || exceeds_quota(&self.context, txn_cost(txn)) {
             plan.omit_puts_of_removal(txn);
         }
@@ -244,9 +247,10 @@ impl Api {
             reject_over_quota(context, call).wait().await?;
         }
         let request = Request::Txn(txn);
-        let _ticket = match is_limited {
-            true => Some(super::limits::admit(context, &request, &identity).await?),
-            false => None,
+        let _ticket = if is_limited {
+            Some(super::limits::admit(context, &request, &identity).await?)
+        } else {
+            None
         };
         let author = author_of(context, call, &exchange.user.borrow());
         let proposal = context
@@ -295,27 +299,29 @@ impl Exchange<'_> {
 
     /// Reads the whole body, or returns the reason why it cannot.
     async fn read_body(&mut self) -> Result<Bytes, &'static str> {
-        let mut first = Bytes::new();
+        // A body that arrives in one chunk is not copied. The second chunk moves it to `joined`.
+        let mut only_chunk = Bytes::new();
         let mut joined = Vec::new();
         let mut permit = self.client.requests().new_permit();
         loop {
-            let received = first.len() + joined.len();
+            let received = only_chunk.len() + joined.len();
             let next = poll_fn(|cx| {
                 self.body
                     .poll_within(cx, &mut permit, received, BODY_BYTES_MAX)
             });
-            let next = next
-                .await
-                .map_err(|status| match status == Status::UNFINISHED_REQUESTS {
-                    true => "etcdserver: too many requests",
-                    false => "unexpected EOF",
-                });
-            let Some(data) = next? else { break };
-            if first.is_empty() && joined.is_empty() {
-                first = data;
+            let chunk = match next.await {
+                Ok(Some(chunk)) => chunk,
+                Ok(None) => break,
+                Err(status) if status == Status::UNFINISHED_REQUESTS => {
+                    return Err("etcdserver: too many requests");
+                }
+                Err(_) => return Err("unexpected EOF"),
+            };
+            if received == 0 {
+                only_chunk = chunk;
             } else {
-                joined.extend_from_slice(&std::mem::take(&mut first));
-                joined.extend_from_slice(&data);
+                joined.extend_from_slice(&std::mem::take(&mut only_chunk));
+                joined.extend_from_slice(&chunk);
             }
             if joined.len() > BODY_BYTES_MAX {
                 return Err("http: POST too large");
@@ -323,7 +329,7 @@ impl Exchange<'_> {
         }
         self.body_permit = Some(permit);
         Ok(if joined.is_empty() {
-            first
+            only_chunk
         } else {
             joined.into()
         })

@@ -49,31 +49,32 @@ pub(super) enum OldMembers {
 }
 
 impl OldMembers {
-    /// Decides by the cluster version, below which no member can be. If that says nothing yet, for example because a
-    /// founder has never started, decides by the other members: their versions, and whether they have served clients.
+    /// Decides by the cluster version, below which no member can be. If that says nothing yet, for example because an
+    /// initial member has never started, decides by the other members. `others` returns the version of each, if it is known,
+    /// and whether it has served clients.
     fn new(
         cluster: Option<Version>,
         is_downgrading: bool,
         others: impl FnOnce() -> Vec<(Option<Version>, bool)>,
     ) -> Self {
-        let of_version = |version| match version < WITHOUT_V2_STORE {
-            true => Self::Possible,
-            false => Self::None,
-        };
-        if let Some(version) = cluster.filter(|version| *version != UNDECIDED) {
-            let is_new = |(version, _)| version >= Some(WITHOUT_V2_STORE);
-            return match of_version(version) {
-                Self::Possible if !is_downgrading && others().into_iter().all(is_new) => {
-                    Self::JustReplaced
-                }
-                verdict => verdict,
-            };
+        if let Some(cluster) = cluster
+            && cluster != UNDECIDED
+        {
+            if cluster >= WITHOUT_V2_STORE {
+                return Self::None;
+            }
+            let is_known_new = |(version, _)| version >= Some(WITHOUT_V2_STORE);
+            if !is_downgrading && others().into_iter().all(is_known_new) {
+                return Self::JustReplaced;
+            }
+            return Self::Possible;
         }
-        let of_member = |(version, has_started)| match version {
-            Some(version) => of_version(version),
+        let of_member = |(version, has_started): (Option<Version>, bool)| match version {
+            Some(version) if version < WITHOUT_V2_STORE => Self::Possible,
             None if has_started => Self::Unknown,
-            None => Self::None,
+            Some(_) | None => Self::None,
         };
+        // The variants are ordered by their risk, so the worst member decides.
         let verdicts = others().into_iter().map(of_member);
         verdicts.max().unwrap_or(Self::None)
     }
@@ -98,12 +99,14 @@ impl Api {
     pub(super) async fn has_only_tree(&self) -> bool {
         let mut deadline_ms = None;
         loop {
-            let verdict = self.old_members();
-            if matches!(verdict, OldMembers::None | OldMembers::Possible) {
-                return verdict == OldMembers::None;
+            match self.old_members() {
+                OldMembers::None => return true,
+                OldMembers::Possible => return false,
+                OldMembers::Unknown | OldMembers::JustReplaced => {}
             }
             let now_ms = self.context.now_ms();
-            if now_ms >= *deadline_ms.get_or_insert(now_ms + VERSIONS_WAIT_MS) {
+            let deadline_ms = *deadline_ms.get_or_insert(now_ms + VERSIONS_WAIT_MS);
+            if now_ms >= deadline_ms {
                 return false;
             }
             tokio::time::sleep(VERSIONS_POLL_INTERVAL).await;
@@ -130,16 +133,20 @@ impl Api {
     pub(super) fn urls_of_old_members(&self, head: &Parts) -> Vec<String> {
         let view = &self.context.handles.view;
         let members = view.members();
-        let (own, others): (Vec<_>, Vec<_>) =
-            members.iter().partition(|m| m.id == view.member_id().0);
-        let may_be_old = |m: &&Member| self.version_of(m).is_none_or(|v| v < WITHOUT_V2_STORE);
+        let (this_member, others): (Vec<_>, Vec<_>) = members
+            .iter()
+            .partition(|member| member.id == view.member_id().0);
+        let may_be_old = |member: &&Member| match self.version_of(member) {
+            Some(version) => version < WITHOUT_V2_STORE,
+            None => true,
+        };
         let mut listed: Vec<&Member> = others.iter().copied().filter(may_be_old).collect();
         if listed.is_empty() {
             // The last old member was just replaced. All will serve as soon as the cluster version has risen.
             listed = members.iter().collect();
         } else if ignores_status(head) {
             // python-etcd fails if the list lacks the member that has sent it. It takes the next one from the end.
-            listed.splice(..0, own);
+            listed.splice(..0, this_member);
         }
         let urls = listed.into_iter().flat_map(|member| &member.client_ur_ls);
         urls.cloned().collect()
@@ -148,6 +155,7 @@ impl Api {
     /// Returns the response that sends a client to another member.
     fn refusal(&self, head: &Parts, cause: &str) -> Reply {
         let body = if ignores_status(head) {
+            // A failing body breaks the connection, which makes these clients try another member.
             HttpBody::Other(Box::pin(StreamBody::new(stream::iter([Err(BodyError)]))))
         } else {
             HttpBody::full(Error::key(ErrorCode::RaftInternal, cause).to_json())
@@ -165,8 +173,8 @@ pub(super) async fn monitor(api: Rc<Api>) {
     let mut was_refusing = false;
     while api.context.is_serving() {
         let version = api.context.handles.view.cluster_version();
-        match (api.old_members(), was_refusing) {
-            (OldMembers::Possible, false) => {
+        match api.old_members() {
+            OldMembers::Possible if !was_refusing => {
                 was_refusing = true;
                 api.shared.refusal_began.notify_waiters();
                 tracing::warn!(
@@ -174,7 +182,7 @@ pub(super) async fn monitor(api: Rc<Api>) {
                     "refusing v2 requests for keys and users until the cluster version is 3.6 or higher; members running etcd 3.5 or older have a separate v2 store"
                 );
             }
-            (OldMembers::None, true) => {
+            OldMembers::None if was_refusing => {
                 was_refusing = false;
                 tracing::info!(
                     "cluster-version" = &*version,

@@ -98,16 +98,14 @@ impl Stats {
         self.watchers.fetch_sub(1, Ordering::Relaxed);
     }
 
+    /// Returns the JSON for `/v2/stats/store`.
     fn store_json(&self) -> String {
-        let counters = COUNTERS
-            .iter()
-            .zip(&self.requests)
-            .map(|((_, name), counts)| {
-                let [failures, successes] =
-                    counts.each_ref().map(|count| count.load(Ordering::Relaxed));
-                format!(r#""{name}Success":{successes},"{name}Fail":{failures},"#)
-            });
-        let counters = counters.collect::<String>();
+        let mut counters = String::new();
+        for ((_, name), [failures, successes]) in COUNTERS.iter().zip(&self.requests) {
+            let failures = failures.load(Ordering::Relaxed);
+            let successes = successes.load(Ordering::Relaxed);
+            counters += &format!(r#""{name}Success":{successes},"{name}Fail":{failures},"#);
+        }
         let expiries = self.expiries.load(Ordering::Relaxed);
         format!(
             r#"{{{counters}"expireCount":{expiries},"watchers":{}}}"#,
@@ -118,13 +116,15 @@ impl Stats {
 
 impl Follower {
     /// Adds one latency sample: the mean round-trip time of the probes since the last update, if there were any.
-    fn update(&mut self, now: FollowerStats) {
-        let last = self.last.replace(now);
-        let (probes, sum) = last.map_or((0, Duration::ZERO), |last| {
-            (last.probes, last.round_trip_sum)
-        });
-        let probes = u32::try_from(now.probes.saturating_sub(probes)).unwrap_or(u32::MAX);
-        let Some(round_trip) = now.round_trip_sum.saturating_sub(sum).checked_div(probes) else {
+    fn update(&mut self, totals: FollowerStats) {
+        let (previous_probes, previous_sum) = match self.last.replace(totals) {
+            Some(previous) => (previous.probes, previous.round_trip_sum),
+            None => (0, Duration::ZERO),
+        };
+        let new_probes = totals.probes.saturating_sub(previous_probes);
+        let new_probes = u32::try_from(new_probes).unwrap_or(u32::MAX);
+        let new_sum = totals.round_trip_sum.saturating_sub(previous_sum);
+        let Some(round_trip) = new_sum.checked_div(new_probes) else {
             return;
         };
         self.current = round_trip.as_secs_f64() * 1_000.0;
@@ -139,6 +139,7 @@ impl Follower {
         self.sum_of_squares += self.current * self.current;
     }
 
+    /// Returns the entry of this follower in `/v2/stats/leader`.
     fn to_json(self) -> serde_json::Value {
         let average = self.sum / self.count.max(1.0);
         let variance = self.sum_of_squares / self.count.max(1.0) - average * average;
@@ -172,15 +173,19 @@ fn take_sample(api: &Api) {
     let measured = (api.shared.followers)();
     let mut samples = api.shared.stats.samples.lock();
     let leader = view.leader();
-    if std::mem::replace(&mut samples.leader, leader.0) != leader.0 {
+    if samples.leader != leader.0 {
+        samples.leader = leader.0;
         samples.leader_since_ns = api.now_ns();
     }
     let appended = view.appended();
-    let entries = appended.saturating_sub(samples.appended.replace(appended).unwrap_or(appended));
+    let appended_before = samples.appended.unwrap_or(appended);
+    samples.appended = Some(appended);
+    let new_entries = appended.saturating_sub(appended_before);
     if leader == view.member_id() {
-        samples.sent_entries += entries * measured.len() as u64;
+        // A leader sends each entry to all of its followers.
+        samples.sent_entries += new_entries * measured.len() as u64;
     } else {
-        samples.received_entries += entries;
+        samples.received_entries += new_entries;
     }
     samples
         .followers

@@ -44,7 +44,9 @@ impl Watchers {
         };
         let generation = api.context.handles.live.generation();
         let reader = api.context.reader();
-        self.subscription.take_if(|(own, _)| *own != generation);
+        // A subscription to a store that a snapshot has replaced gets no more signals.
+        self.subscription
+            .take_if(|(subscribed_generation, _)| *subscribed_generation != generation);
         let (_, subscription) = self.subscription.get_or_insert_with(|| {
             let signal = api.context.raft_client.event_signal().clone();
             let ranges = api.shared.layout.ranges();
@@ -69,7 +71,7 @@ pub(super) async fn begin(
     let (id, index) = add_watcher(api, origin, watch).await?;
     api.shared.stats.add_watcher();
     if api.watchers.borrow().subscription.is_none() {
-        // `deliver` subscribes.
+        // Wake `deliver`, so that it subscribes to the changes of the tree.
         api.context.watch_driver.v2_published.notify_one();
     }
     let body = WatchBody {
@@ -153,29 +155,36 @@ async fn advance(api: &Api) -> bool {
         return false;
     };
     let (from, to) = (unread.start, unread.end);
-    let read = api.read_store(CallOrigin::UNKNOWN, move |reader| {
-        read_revisions(reader, from, to)
-    });
-    let read = read.await;
+    let revisions = api
+        .read_store(CallOrigin::UNKNOWN, move |reader| {
+            read_revisions(reader, from, to)
+        })
+        .await;
     let Watchers { hub, wakers, .. } = &mut *api.watchers.borrow_mut();
-    hub.advance_with(&api.shared.layout, &api.context.reader(), unread, read);
-    let ready = hub.take_ready();
-    ready
-        .iter()
-        .filter_map(|id| wakers.get(id))
-        .for_each(Waker::wake_by_ref);
+    hub.advance_with(&api.shared.layout, &api.context.reader(), unread, revisions);
+    for id in &hub.take_ready() {
+        if let Some(waker) = wakers.get(id) {
+            waker.wake_by_ref();
+        }
+    }
     true
 }
 
-/// Reads an event from the file. Returns `None` if its change has no event.
+/// Reads an event from the file. Returns `None` if its change has no event, and ends the watch if the read fails.
 async fn read_event(api: Rc<Api>, origin: CallOrigin, event: UnreadEvent) -> Option<WatchOutput> {
     let now_ns = api.now_ns();
     let unread = event.clone();
-    let read = api
+    let result = api
         .read(origin, move |tree| unread.read(now_ns, tree))
         .await;
-    let share = |line| WatchOutput::Event(api.watchers.borrow_mut().hub.share(&event, line));
-    read.map_or(Some(WatchOutput::End), |line| line.map(share))
+    match result {
+        Ok(Some(line)) => {
+            let shared_line = api.watchers.borrow_mut().hub.share(&event, line);
+            Some(WatchOutput::Event(shared_line))
+        }
+        Ok(None) => None,
+        Err(_) => Some(WatchOutput::End),
+    }
 }
 
 /// Events of one watcher, each in a chunk of its own.
@@ -191,6 +200,7 @@ struct WatchBody {
 }
 
 impl WatchBody {
+    /// Takes the next output of the watcher from the hub. Is pending only while an event is read from the file.
     fn poll_output(&mut self, cx: &mut Context<'_>) -> Poll<WatchOutput> {
         let api = &self.api;
         loop {
@@ -217,6 +227,7 @@ impl Body for WatchBody {
     type Data = Bytes;
     type Error = BodyError;
 
+    /// Yields the next event. Ends the body if the member stops, may no longer serve the tree, or the client disconnects.
     fn poll_frame(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,

@@ -209,33 +209,26 @@ pub(super) fn read_inline_or_on_pool<R: ReadRequest>(
     };
     let limit = call.is_memory_short().then_some(TINY_READ);
     let inline = SmallRead::run(&request, &context.reader(), &context.handles.view, limit);
-    match inline {
-        SmallRead::Done(result) => UnaryResponse::Now(finish(context, &request, result)),
-        SmallRead::NeedsFile => {
-            let request = Arc::new(request);
-            let on_file_thread = read_file(context, call, request.clone());
-            let pool = context.pool(call);
-            let context = context.clone();
-            UnaryResponse::later(async move {
-                let result = match on_file_thread.await? {
-                    SmallRead::Done(result) => result,
-                    SmallRead::NeedsFile | SmallRead::Large => {
-                        Box::pin(read_large(&context, &pool, request.clone())).await
-                    }
-                };
-                finish(&context, &request, result)
-            })
+    let needs_file = match inline {
+        SmallRead::Done(result) => return UnaryResponse::Now(finish(context, &request, result)),
+        SmallRead::NeedsFile => true,
+        SmallRead::Large => false,
+    };
+    let request = Arc::new(request);
+    let file_read = needs_file.then(|| read_file(context, call, request.clone()));
+    let pool = context.pool(call);
+    let context = context.clone();
+    UnaryResponse::later(async move {
+        // A read that needs the file may still turn out to be large.
+        if let Some(file_read) = file_read
+            && let SmallRead::Done(result) = file_read.await?
+        {
+            return finish(&context, &request, result);
         }
-        SmallRead::Large => {
-            let request = Arc::new(request);
-            let pool = context.pool(call);
-            let context = context.clone();
-            UnaryResponse::later(async move {
-                let result = read_large(&context, &pool, request.clone()).await;
-                finish(&context, &request, result)
-            })
-        }
-    }
+        // The box keeps the future of a file read small.
+        let result = Box::pin(read_large(&context, &pool, request.clone())).await;
+        finish(&context, &request, result)
+    })
 }
 
 /// Begins a small read on a file thread. Without room for its response, it counts as large, and so waits for memory.

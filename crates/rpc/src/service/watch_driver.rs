@@ -127,7 +127,7 @@ impl WatchDriver {
             .with_signal(signal)
             .with_backlog_bytes(reader.event_log().bytes_max() / BACKLOG_DIVISOR)
             .with_deferred_events(QUEUED_RESPONSE_BYTES_MAX);
-        Self {
+        let driver = Self {
             hub: RefCell::new(hub),
             v2_published: Notify::new(),
             options,
@@ -144,13 +144,15 @@ impl WatchDriver {
             queue,
             current_stores,
             store: RefCell::new((generation, reader)),
-        }
+        };
+        // A store that was replaced before the hub subscribed to it has given no signal.
+        driver.refresh_store();
+        driver
     }
 
     /// Advances the hub after each event signal, and after each [`WatchDriver::schedule`], as long as the
     /// thread lives.
     pub(super) async fn run(&self, raft_client: &RaftClient) {
-        self.refresh_store();
         poll_fn(|cx| {
             *self.driver_waker.borrow_mut() = Some(cx.waker().clone());
             if raft_client.take_event_signal(cx) {

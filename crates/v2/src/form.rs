@@ -133,7 +133,9 @@ pub fn unescape_path(path: &str) -> Option<Cow<'_, [u8]>> {
 
 /// Decodes the escapes in a part of a URL.
 fn unescape(text: &[u8], part: Part) -> Result<Cow<'_, [u8]>, Error> {
-    if !text.contains(&b'%') && !text.contains(&b'+') {
+    // `+` stands for a space only in a query.
+    let has_escapes = text.contains(&b'%') || (part == Part::Query && text.contains(&b'+'));
+    if !has_escapes {
         return Ok(Cow::Borrowed(text));
     }
     match url_escape::unescape(text, part) {

@@ -51,20 +51,28 @@ impl<'a> Reader<'a> {
 
     /// Reads an element, and returns its tag and its contents.
     pub fn any(&mut self) -> Option<(u8, &'a [u8])> {
-        let (&[tag, first], rest) = self.0.split_first_chunk()?;
-        let (len, rest) = match first {
-            0..=0x7f => (usize::from(first), rest),
+        let (&[tag, len_byte], rest) = self.0.split_first_chunk()?;
+        let has_long_tag = tag & 0x1f == 0x1f;
+        if has_long_tag {
+            return None;
+        }
+        let (len, rest) = match len_byte {
+            0..=0x7f => (usize::from(len_byte), rest),
+            // In the long form, the low bits count the bytes of the length.
             0x81..=0x84 => {
-                let (digits, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
+                let (digits, rest) = rest.split_at_checked(usize::from(len_byte & 0x7f))?;
                 let len = digits
                     .iter()
-                    .fold(0, |len, digit| len << 8 | usize::from(*digit));
-                (len >= 0x80 && !digits.starts_with(&[0])).then_some((len, rest))?
+                    .fold(0, |len, digit| (len << 8) | usize::from(*digit));
+                // DER requires the shortest encoding.
+                if len < 0x80 || digits.starts_with(&[0]) {
+                    return None;
+                }
+                (len, rest)
             }
             _ => return None,
         };
-        let has_long_tag = tag & 0x1f == 0x1f;
-        let (contents, rest) = rest.split_at_checked(len).filter(|_| !has_long_tag)?;
+        let (contents, rest) = rest.split_at_checked(len)?;
         self.0 = rest;
         Some((tag, contents))
     }
@@ -103,7 +111,11 @@ impl<'a> Reader<'a> {
 
     /// Calls `read` until no element is left. It must read at least one each time.
     pub fn all<T>(mut self, mut read: impl FnMut(&mut Self) -> Option<T>) -> Option<Vec<T>> {
-        std::iter::from_fn(|| (!self.is_empty()).then(|| read(&mut self))).collect()
+        let mut items = Vec::new();
+        while !self.is_empty() {
+            items.push(read(&mut self)?);
+        }
+        Some(items)
     }
 
     /// Reads a boolean that is false if it is missing.
@@ -118,6 +130,7 @@ impl<'a> Reader<'a> {
     /// Reads an integer of any size, and returns it in two's complement.
     pub fn integer(&mut self, tag: u8) -> Option<&'a [u8]> {
         match self.read(tag)? {
+            // DER forbids a first byte that only repeats the sign.
             [] | [0, 0..0x80, ..] | [0xff, 0x80..=0xff, ..] => None,
             bytes => Some(bytes),
         }
@@ -131,19 +144,22 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Reads an integer that fits into 64 bits.
     pub fn i64(&mut self, tag: u8) -> Option<i64> {
         let bytes = self.integer(tag).filter(|bytes| bytes.len() <= 8)?;
         let (first, rest) = bytes.split_first()?;
-        let first = i64::from(first.cast_signed());
-        Some(
-            rest.iter()
-                .fold(first, |number, byte| number << 8 | i64::from(*byte)),
-        )
+        // The first byte carries the sign.
+        let mut number = i64::from(first.cast_signed());
+        for byte in rest {
+            number = (number << 8) | i64::from(*byte);
+        }
+        Some(number)
     }
 
     /// Reads an object identifier whose numbers have at most 31 bits each.
     pub fn oid(&mut self) -> Option<&'a [u8]> {
         let oid = self.long_oid()?;
+        // Each byte has 7 bits, so the first of five may use only 3.
         let is_small = |arc: &[u8]| matches!(arc, [..=0x87, _, _, _, _]) || arc.len() < 5;
         arcs(oid).all(is_small).then_some(oid)
     }
@@ -151,7 +167,9 @@ impl<'a> Reader<'a> {
     /// Reads an object identifier with numbers of any size.
     pub fn long_oid(&mut self) -> Option<&'a [u8]> {
         let oid = self.read(OID)?;
-        (*oid.last()? < 0x80 && arcs(oid).all(|arc| !arc.starts_with(&[0x80]))).then_some(oid)
+        let is_complete = *oid.last()? < 0x80;
+        let has_padding = arcs(oid).any(|arc| arc.starts_with(&[0x80]));
+        (is_complete && !has_padding).then_some(oid)
     }
 
     /// Reads a bit string. Returns its bytes, and the number of unused bits in the last one, which are zero.
@@ -169,6 +187,7 @@ impl<'a> Reader<'a> {
         Some(shifted.map(|pair| pair.to_be_bytes()[1]).collect())
     }
 
+    /// Reads an algorithm identifier: a sequence of an object identifier and optional parameters.
     pub fn algorithm(&mut self) -> Option<Algorithm<'a>> {
         let mut fields = self.enter(SEQUENCE)?;
         let oid = fields.oid()?;

@@ -78,44 +78,67 @@ struct Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
+    /// Parses a date with a time of day. Returns `None` if a word is not understood, or if a field occurs twice.
     fn read(text: &'a str) -> Option<Self> {
         // Go adds the reading of its monotonic clock, and this product adds the zone's name in parentheses.
         let text = text.split_once(" m=").map_or(text, |(time, _)| time);
-        let named = text.strip_suffix(')').and_then(|t| t.split_once('('));
+        let before_zone_name = text
+            .strip_suffix(')')
+            .and_then(|text| text.split_once('('))
+            .map(|(time, _zone_name)| time);
         let mut fields = Self::default();
-        for word in named.map_or(text, |(time, _)| time).split_whitespace() {
+        for word in before_zone_name.unwrap_or(text).split_whitespace() {
             fields.add(word.trim_end_matches(','))?;
         }
-        (text.contains(':') && (named.is_none() || fields.offset.is_some())).then_some(fields)
+        // The zone's name is ignored, so an offset must come with it.
+        if before_zone_name.is_some() && fields.offset.is_none() {
+            return None;
+        }
+        text.contains(':').then_some(fields)
     }
 
+    /// Fills the fields that a word stands for. Returns `None` if it is invalid or its field is already set.
     fn add(&mut self, word: &'a str) -> Option<()> {
         match word.chars().next()? {
             '0'..='9' => self.add_digits(word),
             '+' | '-' => {
                 // Go repeats the offset for a zone without a name.
                 let offset = DateTimeParser::new().parse_time_zone(word).ok()?;
-                (*self.offset.get_or_insert(offset.clone()) == offset).then_some(())
+                let first_offset = self.offset.get_or_insert(offset.clone());
+                (*first_offset == offset).then_some(())
             }
-            _ if !word.chars().all(|c| c.is_ascii_alphabetic()) => None,
-            _ => match (position(MONTHS, word), position(WEEKDAYS, word)) {
-                (Some(month), _) => set(&mut self.month, month),
-                (_, Some(weekday)) => set(&mut self.weekday, weekday),
-                _ if word.eq_ignore_ascii_case("am") => set(&mut self.is_afternoon, false),
-                _ if word.eq_ignore_ascii_case("pm") => set(&mut self.is_afternoon, true),
-                _ => set(&mut self.abbreviation, word),
-            },
+            _ if word.chars().all(|c| c.is_ascii_alphabetic()) => self.add_name(word),
+            _ => None,
         }
     }
 
+    /// Adds a month, a weekday, `am` or `pm`. Any other word is the abbreviation of a zone.
+    fn add_name(&mut self, word: &'a str) -> Option<()> {
+        if let Some(month) = position(MONTHS, word) {
+            set(&mut self.month, month)
+        } else if let Some(weekday) = position(WEEKDAYS, word) {
+            set(&mut self.weekday, weekday)
+        } else if word.eq_ignore_ascii_case("am") {
+            set(&mut self.is_afternoon, false)
+        } else if word.eq_ignore_ascii_case("pm") {
+            set(&mut self.is_afternoon, true)
+        } else {
+            set(&mut self.abbreviation, word)
+        }
+    }
+
+    /// Adds a word that begins with a digit: a day, a year, a date, a time of day, or a date and a time joined by `T`.
     fn add_digits(&mut self, word: &'a str) -> Option<()> {
-        let is_date = |date: &&str| !date.contains(':');
-        if let Some((date, time)) = word.split_once(['T', 't']).filter(|(d, _)| is_date(d)) {
+        if let Some((date, time)) = word.split_once(['T', 't'])
+            && !date.contains(':')
+        {
             self.add_date(date)?;
             return self.add_time(time);
         }
+        if word.contains(':') {
+            return self.add_time(word);
+        }
         match word.len() {
-            _ if !is_date(&word) => self.add_time(word),
             ..=2 => set(&mut self.day, word.parse().ok()?),
             4 => set(&mut self.year, word.parse().ok()?),
             _ => self.add_date(word),
@@ -134,29 +157,34 @@ impl<'a> Fields<'a> {
     /// Adds a time of day, and the zone that follows it without a space.
     fn add_time(&mut self, word: &'a str) -> Option<()> {
         let end = word.find(|c| !matches!(c, '0'..='9' | ':' | '.' | ','));
-        let (time, rest) = word.split_at(end.unwrap_or(word.len()));
-        let zero = if time.find(':') == Some(1) { "0" } else { "" };
-        set(&mut self.time, format!("{zero}{time}").parse().ok()?)?;
-        match rest {
-            "" => Some(()),
-            _ if rest.starts_with(|c: char| c == '+' || c == '-' || c.is_alphabetic()) => {
-                self.add(rest)
+        let (time, suffix) = word.split_at(end.unwrap_or(word.len()));
+        // The parser needs two digits for the hour.
+        let padding = if time.find(':') == Some(1) { "0" } else { "" };
+        set(&mut self.time, format!("{padding}{time}").parse().ok()?)?;
+        match suffix.chars().next() {
+            None => Some(()),
+            Some(first) if first == '+' || first == '-' || first.is_alphabetic() => {
+                self.add(suffix)
             }
-            _ => None,
+            Some(_) => None,
         }
     }
 
+    /// Returns the date and the time without a zone, or `None` if a field is missing or out of range.
     fn civil(&self) -> Option<DateTime> {
-        let date = Date::new(self.year?, self.month?, self.day?);
+        let date = Date::new(self.year?, self.month?, self.day?).ok()?;
         let time = self.time?;
         let hour = match (self.is_afternoon, time.hour()) {
             (None, hour) => hour,
-            (Some(is_afternoon), hour @ 1..=12) => hour % 12 + 12 * i8::from(is_afternoon),
+            (Some(false), hour @ 1..=12) => hour % 12,
+            (Some(true), hour @ 1..=12) => hour % 12 + 12,
             _ => return None,
         };
-        Some(date.ok()?.to_datetime(time.with().hour(hour).build().ok()?))
+        let time = time.with().hour(hour).build().ok()?;
+        Some(date.to_datetime(time))
     }
 
+    /// Returns the moment that the fields mean: by their offset, by UTC if they name it, or else by the `local` zone.
     fn timestamp(&self, local: Option<&TimeZone>) -> Result<Timestamp, String> {
         let civil = self.civil().ok_or(EXAMPLES)?;
         let weekday = civil.weekday().to_monday_one_offset();
@@ -164,14 +192,14 @@ impl<'a> Fields<'a> {
             return Err(format!("{} is a {}", civil.date(), civil.strftime("%A")));
         }
         let is_utc = |name: &str| ["UTC", "GMT", "Z"].contains(&&*name.to_ascii_uppercase());
-        let at = |zone: &TimeZone| zone.to_timestamp(civil).map_err(|_| EXAMPLES.to_owned());
+        let time_in = |zone: &TimeZone| zone.to_timestamp(civil).map_err(|_| EXAMPLES.to_owned());
         let utc = TimeZone::UTC;
         match (&self.offset, self.abbreviation) {
-            (Some(offset), Some(name)) if is_utc(name) && at(offset) != at(&utc) => {
+            (Some(offset), Some(name)) if is_utc(name) && time_in(offset) != time_in(&utc) => {
                 Err(format!("give the offset or {name}, not both"))
             }
-            (Some(offset), _) => at(offset),
-            (None, Some(name)) if is_utc(name) => at(&utc),
+            (Some(offset), _) => time_in(offset),
+            (None, Some(name)) if is_utc(name) => time_in(&utc),
             (None, name) => {
                 let unknown = || format!("TZ names an unknown zone; {ADD_OFFSET}");
                 in_zone(local.ok_or_else(unknown)?, civil, name)

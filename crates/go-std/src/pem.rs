@@ -127,11 +127,15 @@ pub fn read(bytes: &[u8]) -> Result<File, Error> {
             rest = trim_start(reader.read_part(rest, number)?);
         }
     }
-    match (reader.open, reader.binary_line) {
-        (Some(block), _) => Err(Damage::NoEnd.at(block.line)),
-        (None, Some(line)) if !reader.file.blocks.is_empty() => Err(Damage::Binary.at(line)),
-        (None, _) => Ok(reader.file),
+    if let Some(block) = reader.open {
+        return Err(Damage::NoEnd.at(block.line));
     }
+    if let Some(line) = reader.binary_line
+        && !reader.file.blocks.is_empty()
+    {
+        return Err(Damage::Binary.at(line));
+    }
+    Ok(reader.file)
 }
 
 #[derive(Default)]
@@ -164,6 +168,7 @@ impl Reader {
         if data.is_empty() {
             return Err(Damage::NoEnd.at(block.line));
         } else if data.contains(':') && block.der.is_empty() {
+            // This is a header line, which only comes before the Base64.
             block.is_encrypted |= data.starts_with("Proc-Type:") && data.contains("ENCRYPTED");
             rest = "";
         } else {

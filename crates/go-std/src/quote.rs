@@ -19,26 +19,23 @@ pub fn quote(bytes: &[u8]) -> String {
     out
 }
 
+/// Appends a character, or Go's escape for it.
 fn quote_char(out: &mut String, c: char) {
-    let short = match c {
-        '"' => "\\\"",
-        '\\' => "\\\\",
-        '\u{7}' => "\\a",
-        '\u{8}' => "\\b",
-        '\u{c}' => "\\f",
-        '\n' => "\\n",
-        '\r' => "\\r",
-        '\t' => "\\t",
-        '\u{b}' => "\\v",
-        _ => "",
-    };
     let code = u32::from(c);
-    let _ = match (short, code) {
-        ("", 0..0x20 | 0x7f) => write!(out, "\\x{code:02x}"),
-        ("", _) if is_printable(c) => write!(out, "{c}"),
-        ("", 0..0x1_0000) => write!(out, "\\u{code:04x}"),
-        ("", _) => write!(out, "\\U{code:08x}"),
-        _ => write!(out, "{short}"),
+    let _ = match c {
+        '"' => out.write_str("\\\""),
+        '\\' => out.write_str("\\\\"),
+        '\u{7}' => out.write_str("\\a"),
+        '\u{8}' => out.write_str("\\b"),
+        '\u{c}' => out.write_str("\\f"),
+        '\n' => out.write_str("\\n"),
+        '\r' => out.write_str("\\r"),
+        '\t' => out.write_str("\\t"),
+        '\u{b}' => out.write_str("\\v"),
+        _ if c.is_ascii_control() => write!(out, "\\x{code:02x}"),
+        _ if is_printable(c) => out.write_char(c),
+        ..='\u{ffff}' => write!(out, "\\u{code:04x}"),
+        _ => write!(out, "\\U{code:08x}"),
     };
 }
 
@@ -49,7 +46,9 @@ fn is_printable(c: char) -> bool {
     let mut pair = String::from("a");
     pair.push(c);
     let mut escaped = pair.escape_debug().skip(1);
-    escaped.next() == Some(c) && escaped.next().is_none() || matches!(c, '\'')
+    let is_unescaped = escaped.next() == Some(c) && escaped.next().is_none();
+    // Rust escapes the single quote, but it is printable.
+    is_unescaped || c == '\''
 }
 
 #[cfg(test)]

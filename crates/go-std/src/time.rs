@@ -1,6 +1,7 @@
 //! Times as text in RFC 3339.
 
 use std::fmt::Write as _;
+use std::ops::Range;
 
 const NS_PER_S: i64 = 1_000_000_000;
 const MICROS_PER_S: u64 = 1_000_000;
@@ -68,97 +69,94 @@ fn push_seconds(text: &mut String, seconds: i64) {
 /// Parses RFC 3339 into nanoseconds since 1970. Returns `None` if the text is invalid or the year is out of range.
 #[must_use]
 pub fn parse_rfc3339(text: &str) -> Option<i64> {
-    let number = |from: usize, to: usize| -> Option<i64> {
-        let digits = text.get(from..to)?;
-        let plain = digits.bytes().all(|byte| byte.is_ascii_digit());
-        plain.then(|| digits.parse().ok())?
-    };
-    let sign = |at: usize, signs: &[u8]| signs.contains(text.as_bytes().get(at)?).then_some(());
-    let year = number(0, 4)?;
-    let month = number(5, 7)?;
-    let day = number(8, 10)?;
-    let hour = number(11, 13)?;
-    let minute = number(14, 16)?;
-    let second = number(17, 19)?;
-    for (at, signs) in [
-        (4, b"--"),
-        (7, b"--"),
-        (10, b"Tt"),
-        (13, b"::"),
-        (16, b"::"),
-    ] {
-        sign(at, signs)?;
-    }
-    let in_range = (1..=12).contains(&month)
-        && (1..=31).contains(&day)
-        && civil_from_days(days_from_civil(year, month, day)) == (year, month, day)
-        && hour < 24
-        && minute < 60
-        && second < 61;
-    if !in_range {
+    // The text begins with `2006-01-02T15:04:05`.
+    let head = text.as_bytes().get(..19)?;
+    let separators = [head[4], head[7], head[10], head[13], head[16]];
+    if !matches!(&separators, b"--T::" | b"--t::") {
         return None;
     }
-    let mut at = 19;
-    let mut fraction = 0;
-    if text.as_bytes().get(at) == Some(&b'.') {
-        let digits = text[at + 1..]
-            .bytes()
-            .take_while(u8::is_ascii_digit)
-            .count();
-        let shown = digits.min(9);
-        let scale = 10_i64.pow(u32::try_from(9 - shown).ok()?);
-        fraction = number(at + 1, at + 1 + shown).filter(|_| shown > 0)? * scale;
-        at += 1 + digits;
+    let year = number_at(text, 0..4)?;
+    let month = number_at(text, 5..7)?;
+    let day = number_at(text, 8..10)?;
+    let hour = number_at(text, 11..13)?;
+    let minute = number_at(text, 14..16)?;
+    let second = number_at(text, 17..19)?;
+    // Second 60 is a leap second.
+    if hour > 23 || minute > 59 || second > 60 {
+        return None;
     }
-    let offset_s = match text.get(at..)? {
-        "Z" | "z" => 0,
-        rest if rest.len() == 6 => {
-            sign(at, b"+-")?;
-            sign(at + 3, b":")?;
-            let offset = number(at + 1, at + 3)? * 3600 + number(at + 4, at + 6)? * 60;
-            if rest.starts_with('-') {
-                -offset
-            } else {
-                offset
-            }
-        }
+    let local_s = seconds_of_date(year, month, day)? + hour * 3600 + minute * 60 + second;
+    let (fraction_ns, zone) = split_fraction(&text[19..])?;
+    let utc_s = local_s - parse_offset_s(zone)?;
+    utc_s.checked_mul(NS_PER_S)?.checked_add(fraction_ns)
+}
+
+/// Parses a part of `text` that has only decimal digits, and at least one.
+fn number_at(text: &str, range: Range<usize>) -> Option<i64> {
+    let digits = text.get(range)?;
+    if !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    digits.parse().ok()
+}
+
+/// Parses an optional fraction of a second, such as `.25`. Returns it in nanoseconds, with the text after it.
+fn split_fraction(text: &str) -> Option<(i64, &str)> {
+    let Some(after_dot) = text.strip_prefix('.') else {
+        return Some((0, text));
+    };
+    let digit_count = after_dot.bytes().take_while(u8::is_ascii_digit).count();
+    // Digits beyond nanoseconds are dropped.
+    let used_count = digit_count.min(9);
+    let scale = 10_i64.pow(u32::try_from(9 - used_count).ok()?);
+    let fraction_ns = number_at(after_dot, 0..used_count)? * scale;
+    Some((fraction_ns, &after_dot[digit_count..]))
+}
+
+/// Parses `Z` or an offset such as `+01:00` into seconds east of UTC.
+fn parse_offset_s(zone: &str) -> Option<i64> {
+    let sign = match zone.as_bytes() {
+        b"Z" | b"z" => return Some(0),
+        [b'+', _, _, b':', _, _] => 1,
+        [b'-', _, _, b':', _, _] => -1,
         _ => return None,
     };
-    let seconds =
-        days_from_civil(year, month, day) * S_PER_DAY + hour * 3600 + minute * 60 + second;
-    (seconds - offset_s)
-        .checked_mul(NS_PER_S)?
-        .checked_add(fraction)
+    let hours = number_at(zone, 1..3)?;
+    let minutes = number_at(zone, 4..6)?;
+    Some(sign * (hours * 3600 + minutes * 60))
 }
 
 /// Converts days since 1970 to year, month and day. The calculation starts years in March, so that the leap day comes
-/// last.
+/// last. An era is the 400 years after which the calendar repeats.
 fn civil_from_days(days: i64) -> (i64, i64, i64) {
     let shifted = days + DAYS_TO_1970;
     let era = shifted.div_euclid(DAYS_PER_ERA);
-    let of_era = shifted.rem_euclid(DAYS_PER_ERA);
-    let year_of_era = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let from_march = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * from_march + 2) / 5 + 1;
-    let month = if from_march < 10 {
-        from_march + 3
+    let day_of_era = shifted.rem_euclid(DAYS_PER_ERA);
+    // Every 4th year has a leap day, except every 100th, but again every 400th. Without them, a year has 365 days.
+    let leap_days = day_of_era / 1460 - day_of_era / 36_524 + day_of_era / 146_096;
+    let year_of_era = (day_of_era - leap_days) / 365;
+    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
+    // From March on, the lengths of the months repeat after 5 months with 153 days.
+    let months_since_march = (5 * day_of_year + 2) / 153;
+    let day = day_of_year - (153 * months_since_march + 2) / 5 + 1;
+    let month = if months_since_march < 10 {
+        months_since_march + 3
     } else {
-        from_march - 9
+        months_since_march - 9
     };
     let year = year_of_era + era * 400 + i64::from(month <= 2);
     (year, month, day)
 }
 
-/// Converts a date to days since 1970.
+/// Converts a date to days since 1970. It is the inverse of [`civil_from_days`], which explains the terms.
 fn days_from_civil(year: i64, month: i64, day: i64) -> i64 {
     let year = year - i64::from(month <= 2);
     let era = year.div_euclid(400);
     let year_of_era = year.rem_euclid(400);
-    let from_march = if month > 2 { month - 3 } else { month + 9 };
-    let of_year = (153 * from_march + 2) / 5 + day - 1;
-    let of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + of_year;
-    era * DAYS_PER_ERA + of_era - DAYS_TO_1970
+    let months_since_march = if month > 2 { month - 3 } else { month + 9 };
+    let day_of_year = (153 * months_since_march + 2) / 5 + day - 1;
+    let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
+    era * DAYS_PER_ERA + day_of_era - DAYS_TO_1970
 }
 
 #[cfg(test)]

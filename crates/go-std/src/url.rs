@@ -212,8 +212,11 @@ fn parse_ip_literal(host: &str) -> Result<Vec<u8>, String> {
     let mut decoded = unescape(address, Part::Host)?;
     decoded.extend(unescape(zone, Part::Zone)?);
     let text = String::from_utf8_lossy(&decoded);
-    let (address, zone) = text.split_once('%').unwrap_or((&*text, "none"));
-    let is_ipv6 = address.parse::<Ipv6Addr>().is_ok() && !zone.is_empty();
+    // The zone is optional, but must not be empty.
+    let is_ipv6 = match text.split_once('%') {
+        Some((address, zone)) => address.parse::<Ipv6Addr>().is_ok() && !zone.is_empty(),
+        None => text.parse::<Ipv6Addr>().is_ok(),
+    };
     if !is_ipv6 {
         return Err(match text.parse::<IpAddr>() {
             Ok(_) => "invalid IP-literal".to_owned(),
@@ -228,9 +231,10 @@ fn parse_ip_literal(host: &str) -> Result<Vec<u8>, String> {
 
 /// Checks that the text after a host is empty or a colon with digits. Like Go, it does not limit the number.
 fn check_port(port: &str) -> Result<(), String> {
-    let digits = port.strip_prefix(':').unwrap_or(port);
-    let is_valid = port.is_empty()
-        || digits.len() < port.len() && digits.bytes().all(|byte| byte.is_ascii_digit());
+    let is_valid = match port.strip_prefix(':') {
+        Some(digits) => digits.bytes().all(|byte| byte.is_ascii_digit()),
+        None => port.is_empty(),
+    };
     if is_valid {
         return Ok(());
     }
@@ -247,12 +251,13 @@ fn check_port(port: &str) -> Result<(), String> {
 #[must_use]
 pub fn split_host_port(text: &str) -> Option<(&str, &str)> {
     let (host, port) = text.rsplit_once(':')?;
-    let (host, is_valid) = match host.strip_prefix('[') {
-        Some(inner) => (inner.strip_suffix(']')?, true),
-        None => (host, !host.contains(':')),
+    let host = match host.strip_prefix('[') {
+        Some(inner) => inner.strip_suffix(']')?,
+        None if host.contains(':') => return None,
+        None => host,
     };
     let has_bracket = host.contains(['[', ']']) || port.contains(['[', ']']);
-    (is_valid && !has_bracket).then_some((host, port))
+    (!has_bracket).then_some((host, port))
 }
 
 #[cfg(test)]

@@ -6,27 +6,38 @@
 use std::io::Read as _;
 
 pub(crate) const MAGIC: &[u8] = b"\0k8s";
+/// Size of the algorithm byte and the CRC.
+const HEADER_BYTES: usize = 5;
 /// Largest value that is decompressed. The API server takes no larger request.
 const VALUE_BYTES_MAX: u64 = 3 << 20;
 
 /// Returns the value in a frame that begins after the magic. Returns `None` if it is malformed or too large.
 pub(crate) fn unwrap(frame: &[u8]) -> Option<Vec<u8>> {
-    match frame {
-        [0, _, _, _, _, value @ ..] => Some(value.to_vec()),
-        [1, _, _, _, _, rest @ ..] => {
-            let (varint, data) =
-                rest.split_at(rest.iter().take(4).position(|byte| *byte < 0x80)? + 1);
-            let len = varint
-                .iter()
-                .rev()
-                .fold(0, |len, byte| len << 7 | u64::from(byte & 0x7f));
-            let mut value = Vec::new();
-            let mut decoder = flate2::bufread::DeflateDecoder::new(data).take(len + 1);
-            (len <= VALUE_BYTES_MAX && decoder.read_to_end(&mut value).ok()? as u64 == len)
-                .then_some(value)
-        }
+    let (&[algorithm, ..], payload) = frame.split_first_chunk::<HEADER_BYTES>()?;
+    match algorithm {
+        0 => Some(payload.to_vec()),
+        1 => inflate(payload),
         _ => None,
     }
+}
+
+/// Decompresses a varint length followed by DEFLATE data. Returns `None` unless the data has exactly that length.
+fn inflate(payload: &[u8]) -> Option<Vec<u8>> {
+    // Four bytes of a varint hold any allowed length. The last one lacks the high bit.
+    let last = payload.iter().take(4).position(|byte| *byte < 0x80)?;
+    let (varint, data) = payload.split_at(last + 1);
+    let mut len = 0;
+    for byte in varint.iter().rev() {
+        len = (len << 7) | u64::from(byte & 0x7f);
+    }
+    if len > VALUE_BYTES_MAX {
+        return None;
+    }
+    // Reading one more byte reveals data that is too long.
+    let mut decoder = flate2::bufread::DeflateDecoder::new(data).take(len + 1);
+    let mut value = Vec::new();
+    decoder.read_to_end(&mut value).ok()?;
+    (value.len() as u64 == len).then_some(value)
 }
 
 #[cfg(test)]

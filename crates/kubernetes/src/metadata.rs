@@ -12,6 +12,7 @@ pub(crate) fn complete(object: &mut Node, view: View) -> Option<String> {
         return None;
     };
     if let Some(revision) = view.revision {
+        // The fields are sorted by key.
         fields.retain(|(key, _)| key != "resourceVersion");
         let at = fields.partition_point(|(key, _)| **key < *"resourceVersion");
         let text = Node::Text(revision.to_string().into());

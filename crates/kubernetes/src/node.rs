@@ -46,18 +46,20 @@ impl<'a> Node<'a> {
 
     /// Returns a map that is sorted by key. Of equal keys, the last one stays.
     pub(crate) fn map(mut entries: Vec<Entry<'a>>) -> Self {
+        // The sort is stable, and `dedup_by` keeps the first of equal keys.
         entries.reverse();
-        entries.sort_by(|a, b| a.0.cmp(&b.0));
-        entries.dedup_by(|a, b| a.0 == b.0);
+        entries.sort_by(|(a, _), (b, _)| a.cmp(b));
+        entries.dedup_by(|(a, _), (b, _)| a == b);
         entries.shrink_to_fit();
         Self::Map(entries)
     }
 
+    /// Returns the value at `key`, if this is a map and that value is a text.
     pub(crate) fn text_at(&self, key: &str) -> Option<&str> {
         let Self::Map(entries) = self else {
             return None;
         };
-        match entries.iter().find(|entry| entry.0 == key)? {
+        match entries.iter().find(|(name, _)| name == key)? {
             (_, Self::Text(text)) => Some(text),
             _ => None,
         }

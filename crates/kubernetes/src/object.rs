@@ -74,14 +74,16 @@ pub fn decode_as(value: &[u8], view: View) -> Option<Decoded> {
 
 /// Does the same for the value of a key. Under the key of a Secret, a value of an unknown format is hidden too.
 pub fn decode_at(key: &[u8], value: &[u8], view: View) -> Option<Decoded> {
-    // The API server's prefix is configurable.
-    let is_hidden = view.secrets == Secrets::Hide
-        && !value.is_empty()
-        && (key.starts_with(b"/registry/secrets/")
-            || key.rsplit(|byte| *byte == b'/').nth(2) == Some(b"secrets"));
+    // Other keys of Secrets end with `secrets/NAMESPACE/NAME`, because the API server's prefix is configurable.
+    let is_secret_key = || {
+        key.starts_with(b"/registry/secrets/")
+            || key.rsplit(|byte| *byte == b'/').nth(2) == Some(b"secrets")
+    };
+    let is_hidden = view.secrets == Secrets::Hide && !value.is_empty() && is_secret_key();
     decode_as(value, view).or_else(|| is_hidden.then(|| malformed(value, view)))
 }
 
+/// Decodes an uncompressed value, which may be Protobuf, encrypted or JSON.
 fn decode_plain(value: &[u8], view: View) -> Option<Decoded> {
     let left = NodesLeft(&Cell::new(view.nodes_max));
     if let Some(envelope) = value.strip_prefix(b"k8s\0") {
@@ -95,6 +97,8 @@ fn decode_plain(value: &[u8], view: View) -> Option<Decoded> {
     }
 }
 
+/// Decodes the Protobuf envelope of an object. Returns `None` if its API version, kind or body is missing or invalid.
+///
 /// Source: k8s.io/apimachinery pkg/runtime/generated.proto `Unknown` and `TypeMeta`.
 fn from_protobuf(envelope: &[u8], view: View, left: NodesLeft) -> Option<Decoded> {
     let type_meta = bytes_field(envelope, 1)?;
@@ -127,28 +131,42 @@ fn bytes_field(message: &[u8], number: u64) -> Option<&[u8]> {
     }
 }
 
+/// Decodes JSON that is a Kubernetes object, or that contains a Secret to hide. Returns `None` for any other value.
 fn from_json(value: &[u8], view: View, left: NodesLeft) -> Option<Decoded> {
     let Some(mut object) = Node::from_json(value, left) else {
-        return match serde_json::from_slice::<IgnoredAny>(value) {
-            Err(_) if value.trim_ascii_start().starts_with(b"[") && !secret::is_in_text(value) => {
-                None
-            }
-            Err(_) => secret::is_named_in_json(value).then(|| malformed(value, view)),
-            // It is too deep or too large for a tree.
-            Ok(_) if view.secrets == Secrets::Hide && secret::is_in_text(value) => {
-                other_json(&Node::Hidden(value.len()))
-            }
-            Ok(_) => None,
-        };
+        return from_unparsed_json(value, view);
     };
     let field = |key| name(object.text_at(key)?.as_bytes());
-    match field("apiVersion").and(field("kind")).map(str::to_owned) {
-        Some(kind) => Some(render(&kind, object, kind == "Secret", view)),
-        None if view.secrets == Secrets::Hide && secret::hide_nested(&mut object) => {
-            other_json(&object)
-        }
-        None => None,
+    if field("apiVersion").is_some()
+        && let Some(kind) = field("kind").map(str::to_owned)
+    {
+        return Some(render(&kind, object, kind == "Secret", view));
     }
+    if view.secrets == Secrets::Show {
+        return None;
+    }
+    let has_hidden_data = secret::hide_nested(&mut object);
+    if has_hidden_data {
+        other_json(&object)
+    } else {
+        None
+    }
+}
+
+/// Handles a value that begins like JSON, but cannot be parsed into a tree. Returns `None` unless it may be a Secret.
+fn from_unparsed_json(value: &[u8], view: View) -> Option<Decoded> {
+    if serde_json::from_slice::<IgnoredAny>(value).is_ok() {
+        // The JSON is valid, but too deep or too large for a tree.
+        if view.secrets == Secrets::Hide && secret::is_in_text(value) {
+            return other_json(&Node::Hidden(value.len()));
+        }
+        return None;
+    }
+    // Other text, such as an INI file, may begin with `[` too.
+    if value.trim_ascii_start().starts_with(b"[") && !secret::is_in_text(value) {
+        return None;
+    }
+    secret::is_named_in_json(value).then(|| malformed(value, view))
 }
 
 /// Returns JSON that is no object of Kubernetes, but has hidden parts.
@@ -193,6 +211,7 @@ fn malformed(value: &[u8], view: View) -> Decoded {
     render("malformed", object, true, view)
 }
 
+/// Applies the view to a decoded object, and writes it as YAML.
 fn render(kind: &str, mut object: Node, is_secret: bool, view: View) -> Decoded {
     let manager = metadata::complete(&mut object, view);
     let manager = manager.filter(|text| name(text.as_bytes()).is_some());
@@ -202,6 +221,7 @@ fn render(kind: &str, mut object: Node, is_secret: bool, view: View) -> Decoded 
         Secrets::Show => false,
     };
     if let Node::Map(entries) = &mut object {
+        // `false` sorts first, so these three keys come first, in this order.
         entries.sort_by_key(|(key, _)| (key != "apiVersion", key != "kind", key != "metadata"));
     }
     Decoded {

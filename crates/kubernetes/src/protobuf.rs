@@ -38,30 +38,37 @@ impl<'l> Decoder<'l> {
             .unwrap_or(Node::Bytes(bytes))
     }
 
-    /// Returns `None` if the message is malformed, too deep, or has too many fields.
+    /// Decodes a message into a map. Returns `None` if it is malformed, too deep, or has too many fields.
     fn message<'a>(mut self, message: &Message, bytes: &'a [u8]) -> Option<Node<'a>> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
             return None;
         }
-        let counted = Fields::new(bytes).map(|field| self.left.take().and(field.ok()));
-        let mut fields: Vec<Field> = counted.collect::<Option<_>>()?;
+        let mut fields = Vec::new();
+        for field in Fields::new(bytes) {
+            self.left.take()?;
+            fields.push(field.ok()?);
+        }
         fields.sort_by_key(|field| field.number);
         let mut entries = Vec::new();
         let mut replacement = None;
+        // A run has all occurrences of one field.
         for run in fields.chunk_by(|a, b| a.number == b.number) {
             let number = run.first()?.number;
             let Some(schema) = message.iter().find(|schema| schema.number == number) else {
                 entries.push((number.to_string().into(), self.unknown_field(run)));
                 continue;
             };
-            match (schema.name, self.field(schema, run)?) {
-                (_, node) if node.is_zero() && !schema.keeps_zero() => {}
-                ("=", node) => replacement = Some(node),
-                ("^", Node::Map(inlined)) => {
+            let node = self.field(schema, run)?;
+            if node.is_zero() && !schema.keeps_zero() {
+                continue;
+            }
+            match (schema.name, node) {
+                (schema::REPLACES_MESSAGE, node) => replacement = Some(node),
+                (schema::INLINED, Node::Map(inlined)) => {
                     entries.extend(inlined.into_iter().map(|entry| inline(number, entry)))
                 }
-                ("^", node) => entries.push((number.to_string().into(), node)),
+                (schema::INLINED, node) => entries.push((number.to_string().into(), node)),
                 (name, node) => entries.push((name.into(), node)),
             }
         }
@@ -81,6 +88,7 @@ impl<'l> Decoder<'l> {
         })
     }
 
+    /// Decodes an entry of a map field: a message with the key as field 1, and a value of type `of` as field 2.
     fn map_entry<'a>(self, of: Type, entry: Value<'a>) -> Option<Entry<'a>> {
         let Value::Bytes(bytes) = entry else {
             return None;
@@ -101,6 +109,7 @@ impl<'l> Decoder<'l> {
         Some((String::from_utf8_lossy(key), self.value(of, value)))
     }
 
+    /// Decodes a value of type `of`. If it does not fit that type, it is shown as the number or bytes on the wire.
     fn value<'a>(self, of: Type, value: Value<'a>) -> Node<'a> {
         let node = match (of, value) {
             (Type::Bool, Value::Varint(number)) => Some(Node::Bool(number != 0)),
@@ -134,18 +143,22 @@ impl<'l> Decoder<'l> {
         }
     }
 
+    /// Decodes bytes of an unknown type as text or as a message, whichever fits. Otherwise they stay bytes.
     fn guess<'a>(self, bytes: &'a [u8]) -> Node<'a> {
         let is_binary = |c: char| c.is_control() && !matches!(c, '\n' | '\t' | '\r');
         let text = str::from_utf8(bytes)
             .ok()
             .filter(|text| !text.contains(is_binary));
-        match text {
-            // A line feed is also the tag of a first field.
-            Some(text) if !text.starts_with('\n') => Node::Text(text.into()),
-            _ => self
-                .message(&[], bytes)
-                .unwrap_or_else(|| text.map_or(Node::Bytes(bytes), |text| Node::Text(text.into()))),
+        // A line feed is also the tag of field 1, so text that begins with one is first tried as a message.
+        if let Some(text) = text
+            && !text.starts_with('\n')
+        {
+            return Node::Text(text.into());
         }
+        if let Some(message) = self.message(&[], bytes) {
+            return message;
+        }
+        text.map_or(Node::Bytes(bytes), |text| Node::Text(text.into()))
     }
 }
 
@@ -166,6 +179,7 @@ fn raw(value: Value) -> Node {
     }
 }
 
+/// Decodes a `Time` or a `MicroTime`: a message with seconds and nanoseconds. An empty one is null.
 fn timestamp(of: Type, bytes: &[u8]) -> Option<Node<'static>> {
     if bytes.is_empty() {
         return Some(Node::Null);

@@ -12,6 +12,11 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+/// Name of a field whose own fields appear directly in its message.
+pub(crate) const INLINED: &str = "^";
+/// Name of a field that is shown in place of its message.
+pub(crate) const REPLACES_MESSAGE: &str = "=";
+
 /// Fields of a message, in ascending order of number.
 pub(crate) type Message = [FieldSchema];
 
@@ -25,12 +30,16 @@ pub(crate) struct FieldSchema {
 impl FieldSchema {
     /// Returns true if the field is shown with its zero value. Go's JSON never leaves out a struct.
     pub(crate) fn keeps_zero(&self) -> bool {
-        let is_struct = |fields: &Message| fields.iter().all(|field| field.name != "=");
+        // A message that one of its fields replaces is not written as an object.
+        let is_struct =
+            |fields: &Message| fields.iter().all(|field| field.name != REPLACES_MESSAGE);
+        let has_own_name = !matches!(self.name, REPLACES_MESSAGE | INLINED);
         match (self.shape, self.of) {
-            (Shape::Plain, Type::Message(api_version, name)) if !matches!(self.name, "=" | "^") => {
+            (Shape::KeepsZero, _) => true,
+            (Shape::Plain, Type::Message(api_version, name)) if has_own_name => {
                 message(api_version, name).is_some_and(is_struct)
             }
-            (shape, _) => shape == Shape::KeepsZero,
+            _ => false,
         }
     }
 }
@@ -79,40 +88,43 @@ type Table = BTreeMap<&'static str, BTreeMap<&'static str, Vec<FieldSchema>>>;
 
 static TABLE: LazyLock<Table> = LazyLock::new(|| parse(include_str!("fields.txt")));
 
+/// Parses the table in the format of this module's documentation.
 fn parse(text: &'static str) -> Table {
     let mut table = Table::new();
     let mut api_version = "";
-    let mut name = "";
+    let mut message_name = "";
     for line in text.lines().filter(|line| !line.starts_with('#')) {
-        if let Some(rest) = line.strip_prefix('@') {
-            api_version = rest;
+        if let Some(version) = line.strip_prefix('@') {
+            api_version = version;
             continue;
         }
-        let field = line.strip_prefix(' ');
-        if field.is_none() {
-            name = line;
+        let field_line = line.strip_prefix(' ');
+        if field_line.is_none() {
+            message_name = line;
         }
-        let fields = table
-            .entry(api_version)
-            .or_default()
-            .entry(name)
-            .or_default();
-        fields.extend(field.and_then(|field| parse_field(api_version, field)));
+        // This also adds a message that has no fields.
+        let messages = table.entry(api_version).or_default();
+        let fields = messages.entry(message_name).or_default();
+        if let Some(field_line) = field_line {
+            fields.extend(parse_field(api_version, field_line));
+        }
     }
     table
 }
 
+/// Parses a line such as `2 spec DeploymentSpec`. A message type without its own API version belongs to `api_version`.
 fn parse_field(api_version: &'static str, line: &'static str) -> Option<FieldSchema> {
     let (number, rest) = line.split_once(' ')?;
     let (name, of) = rest.split_once(' ')?;
-    let (shape, of) = [
-        ("*", Shape::KeepsZero),
-        ("[]", Shape::List),
-        ("{}", Shape::Map),
-    ]
-    .into_iter()
-    .find_map(|(prefix, shape)| Some((shape, of.strip_prefix(prefix)?)))
-    .unwrap_or((Shape::Plain, of));
+    let (shape, of) = if let Some(of) = of.strip_prefix('*') {
+        (Shape::KeepsZero, of)
+    } else if let Some(of) = of.strip_prefix("[]") {
+        (Shape::List, of)
+    } else if let Some(of) = of.strip_prefix("{}") {
+        (Shape::Map, of)
+    } else {
+        (Shape::Plain, of)
+    };
     let of = match of {
         "string" => Type::String,
         "bytes" => Type::Bytes,

@@ -43,24 +43,33 @@ pub(crate) fn hide_nested(node: &mut Node) -> bool {
         replace(node);
         return true;
     }
-    let is_secret = has_secret_data(node);
-    let is_list = node.text_at("kind") == Some("SecretList");
-    match node {
-        _ if is_secret => hide(node),
-        Node::List(items) => items
-            .iter_mut()
-            .fold(false, |any, item| any | hide_nested(item)),
-        Node::Map(entries) => entries.iter_mut().fold(false, |any, entry| {
-            any | match entry {
-                // The items of a list have no kind.
-                (key, Node::List(items)) if is_list && key == "items" => {
-                    items.iter_mut().fold(false, |any, item| any | hide(item))
-                }
-                (_, value) => hide_nested(value),
-            }
-        }),
-        _ => false,
+    if has_secret_data(node) {
+        return hide(node);
     }
+    let is_secret_list = node.text_at("kind") == Some("SecretList");
+    let mut has_hidden = false;
+    match node {
+        Node::List(items) => {
+            for item in items {
+                has_hidden |= hide_nested(item);
+            }
+        }
+        Node::Map(entries) => {
+            for (key, value) in entries {
+                match value {
+                    // The items of a list have no kind of their own.
+                    Node::List(items) if is_secret_list && key == "items" => {
+                        for item in items {
+                            has_hidden |= hide(item);
+                        }
+                    }
+                    _ => has_hidden |= hide_nested(value),
+                }
+            }
+        }
+        _ => {}
+    }
+    has_hidden
 }
 
 /// Returns true for a Secret with data. A reference to one has the kind too.
@@ -86,6 +95,7 @@ pub(crate) fn is_in_text(text: &[u8]) -> bool {
     };
     let is_yaml =
         || has_line(&["kind: Secret", "- kind: Secret"]) && has_line(&["data:", "stringData:"]);
+    // The first search is a shortcut: most texts lack the word.
     has("Secret") && (is_json() || is_yaml())
 }
 
@@ -99,13 +109,14 @@ pub(crate) fn is_named_in_json(json: &[u8]) -> bool {
     })
 }
 
+/// Hides a field of a Secret's metadata, unless it is known to be harmless.
 fn hide_in_metadata(key: &str, node: &mut Node) {
     if key == "annotations" {
         for_entries(node, |name, value| {
-            if !HARMLESS_ANNOTATIONS
+            let is_harmless = HARMLESS_ANNOTATIONS
                 .iter()
-                .any(|start| name.starts_with(start))
-            {
+                .any(|start| name.starts_with(start));
+            if !is_harmless {
                 replace(value);
             }
         });
@@ -128,20 +139,26 @@ fn for_entries(node: &mut Node, visit: impl Fn(&str, &mut Node)) {
 /// tags. Returns true if the node has hidden parts.
 fn hide_damage(node: &mut Node) -> bool {
     let is_damaged = |text: &str| text.contains(char::is_control);
+    let mut has_hidden = false;
     match node {
-        Node::Text(text) if !is_damaged(text) => false,
-        Node::Null | Node::Bool(_) | Node::Int(_) | Node::Float(_) => false,
-        Node::List(items) => items
-            .iter_mut()
-            .fold(false, |any, item| any | hide_damage(item)),
-        Node::Map(entries) if !entries.iter().any(|(key, _)| is_damaged(key)) => entries
-            .iter_mut()
-            .fold(false, |any, (_, value)| any | hide_damage(value)),
+        Node::Text(text) if !is_damaged(text) => {}
+        Node::Null | Node::Bool(_) | Node::Int(_) | Node::Float(_) => {}
+        Node::List(items) => {
+            for item in items {
+                has_hidden |= hide_damage(item);
+            }
+        }
+        Node::Map(entries) if !entries.iter().any(|(key, _)| is_damaged(key)) => {
+            for (_, value) in entries {
+                has_hidden |= hide_damage(value);
+            }
+        }
         _ => {
             replace(node);
-            true
+            has_hidden = true;
         }
     }
+    has_hidden
 }
 
 fn replace(node: &mut Node) {

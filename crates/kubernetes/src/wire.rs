@@ -24,20 +24,26 @@ impl<'a> Fields<'a> {
         Self(message)
     }
 
+    /// Reads the next field. Returns `None` if it is truncated, or has the number 0 or an unsupported wire type.
     fn field(&mut self) -> Option<Field<'a>> {
         let tag = self.varint()?;
-        let value = match tag & 7 {
+        let number = tag >> 3;
+        let wire_type = tag & 7;
+        let value = match wire_type {
             0 => Value::Varint(self.varint()?.cast_signed()),
-            1 => Value::Fixed64(u64::from_le_bytes(self.0.split_off(..8)?.try_into().ok()?)),
+            1 => Value::Fixed64(u64::from_le_bytes(self.take_array()?)),
             2 => {
                 let len = usize::try_from(self.varint()?).ok()?;
                 Value::Bytes(self.0.split_off(..len)?)
             }
-            5 => Value::Fixed32(u32::from_le_bytes(self.0.split_off(..4)?.try_into().ok()?)),
+            5 => Value::Fixed32(u32::from_le_bytes(self.take_array()?)),
             _ => return None,
         };
-        let number = tag >> 3;
         (number > 0).then_some(Field { number, value })
+    }
+
+    fn take_array<const N: usize>(&mut self) -> Option<[u8; N]> {
+        self.0.split_off(..N)?.try_into().ok()
     }
 
     fn varint(&mut self) -> Option<u64> {

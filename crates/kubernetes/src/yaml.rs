@@ -49,8 +49,10 @@ fn block(out: &mut String, node: &Node, indent: usize) {
     }
 }
 
+/// Writes an entry of a map in block style. After a long key, the colon needs a line of its own.
 fn block_entry(out: &mut String, (key, value): &Entry, indent: usize) {
-    if write_key(out, key, false) {
+    let is_long_key = write_key(out, key, false);
+    if is_long_key {
         out.push('\n');
         pad(out, indent);
     }
@@ -71,7 +73,7 @@ fn pad(out: &mut String, indent: usize) {
     }
 }
 
-/// Returns true if the key has needed the indicator `?`.
+/// Writes the key of an entry. Returns true if it is so long that it needs the indicator `?`.
 fn write_key(out: &mut String, key: &str, in_flow: bool) -> bool {
     let start = out.len();
     string(out, key, in_flow);
@@ -82,7 +84,7 @@ fn write_key(out: &mut String, key: &str, in_flow: bool) -> bool {
     is_long
 }
 
-/// Writes a node on one line.
+/// Writes a node on one line. `in_flow` is true inside brackets or braces, where all strings are quoted.
 fn flow(out: &mut String, node: &Node, in_flow: bool) {
     match node {
         Node::Null => out.push_str("null"),
@@ -113,6 +115,7 @@ fn flow(out: &mut String, node: &Node, in_flow: bool) {
     }
 }
 
+/// Formats a number so that YAML 1.1 and 1.2 both read it as the same value.
 fn float(value: f64) -> String {
     let text = format!("{value:?}");
     match text.split_once('e') {
@@ -127,6 +130,7 @@ fn float(value: f64) -> String {
     }
 }
 
+/// Writes a string: plain if that is safe, in single quotes if that saves escaping double ones, and else in double quotes.
 fn string(out: &mut String, text: &str, in_flow: bool) {
     if !in_flow && is_plain(text) {
         return out.push_str(text);
@@ -177,18 +181,17 @@ fn is_plain(text: &str) -> bool {
         && !may_be_number_or_time(text)
 }
 
+/// Returns true if some YAML parser might read the unquoted text as a number or a timestamp.
 fn may_be_number_or_time(text: &str) -> bool {
-    let only = |allowed: &str| {
-        text.chars()
-            .all(|c| c.is_ascii_digit() || allowed.contains(c))
-    };
     let unsigned = text.trim_start_matches(['+', '-']);
-    unsigned.starts_with(|c: char| c.is_ascii_digit() || c == '.')
-        && text.matches('.').count() <= 1
-        && (only("+-._:eE tTZ")
-            || ["0x", "0o", "0b", "0X", "0O", "0B"]
-                .iter()
-                .any(|base| unsigned.starts_with(base)))
+    let starts_like_number = unsigned.starts_with(|c: char| c.is_ascii_digit() || c == '.');
+    // A text with several dots, such as a version or an IP address, is always a string.
+    if !starts_like_number || text.matches('.').count() > 1 {
+        return false;
+    }
+    let is_numeric = |c: char| c.is_ascii_digit() || "+-._:eE tTZ".contains(c);
+    let base_prefixes = ["0x", "0o", "0b", "0X", "0O", "0B"];
+    text.chars().all(is_numeric) || base_prefixes.iter().any(|base| unsigned.starts_with(base))
 }
 
 /// Returns true if the text has several lines and fits a block scalar without an indentation indicator.
@@ -201,6 +204,7 @@ fn is_literal(text: &str, indent: usize) -> bool {
         && !text.contains(|c| c != '\n' && needs_escape(c))
 }
 
+/// Writes a block scalar. Its indicator says whether the text ends with no line feed (`|-`), one (`|`) or several (`|+`).
 fn literal(out: &mut String, text: &str, indent: usize) {
     out.push_str(match text.strip_suffix('\n') {
         None => "|-\n",

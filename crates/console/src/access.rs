@@ -78,7 +78,8 @@ impl Access {
             return Route::Done(redirect);
         };
         let Some(call) = name.strip_prefix("api/") else {
-            return match assets::find(if name.is_empty() { "index.html" } else { name }) {
+            let file = if name.is_empty() { "index.html" } else { name };
+            return match assets::find(file) {
                 Some((kind, bytes)) if matches!(head.method, Method::GET | Method::HEAD) => {
                     Route::Done(response(StatusCode::OK, kind, Bytes::from_static(bytes)))
                 }
@@ -86,27 +87,30 @@ impl Access {
             };
         };
         // Source: Go 1.26 net/http/csrf.go. A browser sends a client certificate by itself, so a token alone would not do.
-        let is_own = match (field("sec-fetch-site"), field(ORIGIN.as_str())) {
+        let is_same_origin = match (field("sec-fetch-site"), field(ORIGIN.as_str())) {
             (Some(site), _) => matches!(site, "same-origin" | "none"),
             (None, Some(origin)) => origin
                 .split_once("://")
                 .is_some_and(|(_, host)| host == authority),
             (None, None) => true,
         };
-        let is_json = field(CONTENT_TYPE.as_str()).is_some_and(|kind| kind.starts_with(JSON));
-        match head.method {
-            _ if !is_own => refusal(
+        if !is_same_origin {
+            return refusal(
                 StatusCode::FORBIDDEN,
                 "the console does not accept cross-origin requests",
-            ),
-            Method::POST if is_json => Route::Api(call),
-            _ => refusal(
+            );
+        }
+        let is_json = field(CONTENT_TYPE.as_str()).is_some_and(|kind| kind.starts_with(JSON));
+        if head.method != Method::POST || !is_json {
+            return refusal(
                 StatusCode::METHOD_NOT_ALLOWED,
                 "the API accepts only POST requests with a JSON body",
-            ),
+            );
         }
+        Route::Api(call)
     }
 
+    /// Returns true if the host of `authority` is an IP address, `localhost` or one of the configured names.
     fn allows(&self, authority: &str) -> bool {
         let host = match authority.rsplit_once(':') {
             Some((host, port)) if port.bytes().all(|digit| digit.is_ascii_digit()) => host,
@@ -118,6 +122,7 @@ impl Access {
     }
 }
 
+/// Returns a response with the security headers that all responses of the console have.
 pub(crate) fn response(
     status: StatusCode,
     content_type: &'static str,

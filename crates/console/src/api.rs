@@ -169,13 +169,17 @@ impl Changes {
     /// Leaves out the oldest changes if there are too many, or their keys are too long.
     pub fn trim(&mut self) {
         let mut bytes = 0;
-        let newest = self.changes.iter().rev().take(Self::COUNT_MAX);
-        let kept = newest.take_while(|change| {
+        let mut kept = 0;
+        for change in self.changes.iter().rev().take(Self::COUNT_MAX) {
             bytes += change.key.len();
-            bytes <= LIST_BYTES_MAX
-        });
-        let left_out = self.changes.len() - kept.count();
-        self.has_gap |= self.changes.drain(..left_out).len() > 0;
+            if bytes > LIST_BYTES_MAX {
+                break;
+            }
+            kept += 1;
+        }
+        let omitted = self.changes.len() - kept;
+        self.changes.drain(..omitted);
+        self.has_gap |= omitted > 0;
     }
 }
 
@@ -222,32 +226,36 @@ pub async fn respond(
         Ok(fields) => call(cluster, session, name, fields).await,
         Err(_) => Err(Failure::invalid("the request is malformed")),
     };
-    let failure = match result {
-        Ok(json) => return response(StatusCode::OK, JSON, json.to_string().into()),
-        Err(failure) => failure,
-    };
-    let is_of_login = [
+    match result {
+        Ok(json) => response(StatusCode::OK, JSON, json.to_string().into()),
+        Err(failure) => error_response(http_status(&failure), &failure.message),
+    }
+}
+
+/// Returns the HTTP status for a failed call. It is 401 whenever a new login would help.
+fn http_status(failure: &Failure) -> StatusCode {
+    const LOGIN_ERRORS: [&str; 3] = [
         "user name is empty",
         "revision of auth store is old",
         "authentication failed",
     ];
-    let status = match failure.code {
-        _ if is_of_login
-            .iter()
-            .any(|text| failure.message.contains(text)) =>
-        {
-            StatusCode::UNAUTHORIZED
-        }
+    if LOGIN_ERRORS
+        .iter()
+        .any(|text| failure.message.contains(text))
+    {
+        return StatusCode::UNAUTHORIZED;
+    }
+    match failure.code {
         UNAUTHENTICATED => StatusCode::UNAUTHORIZED,
         PERMISSION_DENIED => StatusCode::FORBIDDEN,
         ABORTED => StatusCode::CONFLICT,
         Failure::UNIMPLEMENTED => StatusCode::NOT_IMPLEMENTED,
         Failure::INVALID_ARGUMENT | Failure::OUT_OF_RANGE => StatusCode::BAD_REQUEST,
         _ => StatusCode::SERVICE_UNAVAILABLE,
-    };
-    error_response(status, &failure.message)
+    }
 }
 
+/// Runs the call with this name. The module's documentation lists their fields and responses.
 async fn call(
     cluster: &impl Cluster,
     session: &Session,
@@ -255,14 +263,17 @@ async fn call(
     fields: Fields,
 ) -> Result<Json, Failure> {
     let unknown = || Failure::invalid("unknown API method");
-    let known = CALLS.iter().find(|(known, _)| *known == name);
     let prefix = parse_key(&fields.prefix)?;
     let key = parse_key(&fields.key)?;
     let extras = Extras {
         secrets: fields.shows_secrets,
         managed_fields: false,
     };
-    Ok(match known.ok_or_else(unknown)?.0 {
+    // A call that is missing from the table would run without its memory reservation.
+    if !CALLS.iter().any(|(listed, _)| *listed == name) {
+        return Err(unknown());
+    }
+    Ok(match name {
         "session" => json!(session),
         "login" if session.has_login => {
             json!({"token": log_in(cluster, fields.name, fields.password).await?})

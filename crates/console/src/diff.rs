@@ -1,6 +1,4 @@
 //! The difference between two texts. Its work is bounded by their sizes, and not by a clock.
-use std::ops::Range;
-
 use imara_diff::{Algorithm, Diff, InternedInput};
 
 /// Number of unchanged lines around a change.
@@ -12,57 +10,68 @@ const QUOTED_CHARS: usize = 24;
 /// A line of a difference: `+`, `-`, a blank for an unchanged line, or `@` for a remark; and its text.
 pub type DiffLine = (char, String);
 
+/// Returns the changed lines of two texts, with [`CONTEXT_LINES`] around each change.
 pub(crate) fn diff(old: &str, new: &str) -> Vec<DiffLine> {
-    let [old, new] = [old, new].map(|text| Vec::from_iter(text.split('\n')));
+    let old = Vec::from_iter(old.split('\n'));
+    let new = Vec::from_iter(new.split('\n'));
     let mut input = InternedInput::default();
     input.update_before(old.iter().copied());
     input.update_after(new.iter().copied());
-    let found = Diff::compute(Algorithm::Myers, &input);
-    let wide = |range: Range<u32>| range.start as usize..range.end as usize;
-    let hunks = Vec::from_iter(
-        found
-            .hunks()
-            .map(|hunk| (wide(hunk.before), wide(hunk.after))),
-    );
-    let signed =
-        |sign, lines: &[&str]| Vec::from_iter(lines.iter().map(|line| (sign, (*line).to_owned())));
+    let diff = Diff::compute(Algorithm::Myers, &input);
+    let mut hunks = diff.hunks().peekable();
     let mut lines = Vec::new();
+    // Number of lines of `new` that were shown or skipped so far.
     let mut shown_until = 0;
-    for (at, (removed, added)) in hunks.iter().enumerate() {
-        let first = added.start.saturating_sub(CONTEXT_LINES).max(shown_until);
-        lines.extend((first > shown_until).then(|| ('@', format!("line {}", first + 1))));
-        lines.extend(signed(' ', &new[first..added.start]));
-        lines.extend(signed('-', &old[removed.clone()]));
-        lines.extend(signed('+', &new[added.clone()]));
-        if let ([before], [after]) = (&old[removed.clone()], &new[added.clone()]) {
-            lines.extend(place_of_change(before, after).map(|text| ('@', text)));
+    while let Some(hunk) = hunks.next() {
+        let removed = &old[hunk.before.start as usize..hunk.before.end as usize];
+        let added_start = hunk.after.start as usize;
+        let added_end = hunk.after.end as usize;
+        let added = &new[added_start..added_end];
+        let context_start = added_start.saturating_sub(CONTEXT_LINES).max(shown_until);
+        if context_start > shown_until {
+            lines.push(('@', format!("line {}", context_start + 1)));
         }
-        let next = hunks.get(at + 1).map_or(new.len(), |(_, next)| next.start);
-        shown_until = (added.end + CONTEXT_LINES).min(next);
-        lines.extend(signed(' ', &new[added.end..shown_until]));
+        push_lines(&mut lines, ' ', &new[context_start..added_start]);
+        push_lines(&mut lines, '-', removed);
+        push_lines(&mut lines, '+', added);
+        if let ([before], [after]) = (removed, added)
+            && let Some(remark) = place_of_change(before, after)
+        {
+            lines.push(('@', remark));
+        }
+        let next_start = hunks
+            .peek()
+            .map_or(new.len(), |next| next.after.start as usize);
+        shown_until = (added_end + CONTEXT_LINES).min(next_start);
+        push_lines(&mut lines, ' ', &new[added_end..shown_until]);
     }
     lines
 }
 
-/// Quotes the first change of a long line.
+fn push_lines(diff: &mut Vec<DiffLine>, sign: char, lines: &[&str]) {
+    diff.extend(lines.iter().map(|line| (sign, (*line).to_owned())));
+}
+
+/// Quotes the first change between two versions of a long line. Returns `None` if both are short.
 fn place_of_change(old: &str, new: &str) -> Option<String> {
-    let same = old
+    if old.len().max(new.len()) <= LONG_LINE_BYTES {
+        return None;
+    }
+    let equal_chars = old
         .chars()
         .zip(new.chars())
         .take_while(|(a, b)| a == b)
         .count();
     let quote = |line: &str| {
-        let rest = line.chars().skip(same.saturating_sub(QUOTED_CHARS));
-        String::from_iter(rest.take(2 * QUOTED_CHARS))
+        let from_context = line.chars().skip(equal_chars.saturating_sub(QUOTED_CHARS));
+        String::from_iter(from_context.take(2 * QUOTED_CHARS))
     };
-    (old.len().max(new.len()) > LONG_LINE_BYTES).then(|| {
-        format!(
-            "from column {}: …{}… becomes …{}…",
-            same + 1,
-            quote(old),
-            quote(new)
-        )
-    })
+    Some(format!(
+        "from column {}: …{}… becomes …{}…",
+        equal_chars + 1,
+        quote(old),
+        quote(new)
+    ))
 }
 
 #[cfg(test)]

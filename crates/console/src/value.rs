@@ -107,6 +107,7 @@ impl Value {
                 && serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok()
         };
         let (format, source) = match (&decoded, str::from_utf8(value).ok().filter(is_text)) {
+            // This is other JSON, in which a Secret was hidden.
             (Some(json), _) if json.kind.is_empty() => (Format::Json, &*json.yaml),
             (Some(object), _) => (Format::Kubernetes, &*object.yaml),
             (None, Some(text)) if is_json(text) => (Format::Json, text),
@@ -118,10 +119,11 @@ impl Value {
             lines: 1,
             limits,
         };
-        let end = match format {
+        let written = match format {
             Format::Json => indent(source, &mut out),
             _ => source.chars().try_for_each(|c| out.push(c)),
         };
+        let is_dump_cut = format == Format::Binary && value.len() > BINARY_BYTES_MAX;
         Self {
             format,
             text: out.text,
@@ -129,7 +131,7 @@ impl Value {
             has_hidden_data: decoded
                 .as_ref()
                 .is_some_and(|object| object.has_hidden_data),
-            is_cut: end.is_none() || format == Format::Binary && value.len() > BINARY_BYTES_MAX,
+            is_cut: written.is_none() || is_dump_cut,
             manager: decoded.and_then(|object| object.manager),
         }
     }
@@ -171,28 +173,42 @@ fn indent(json: &str, out: &mut Output) -> Option<()> {
     for c in json.chars() {
         if in_string {
             out.push(c)?;
-            in_string = is_escaped || c != '"';
-            is_escaped = !is_escaped && c == '\\';
+            match c {
+                _ if is_escaped => is_escaped = false,
+                '\\' => is_escaped = true,
+                '"' => in_string = false,
+                _ => {}
+            }
             continue;
         }
         if c.is_ascii_whitespace() {
             continue;
         }
         let follows_opening = out.text.ends_with(['{', '[']);
-        let closes = matches!(c, '}' | ']');
-        depth = (depth + usize::from(follows_opening)).saturating_sub(usize::from(closes));
-        if follows_opening != closes || out.text.ends_with(',') {
+        let is_closing = matches!(c, '}' | ']');
+        if follows_opening {
+            depth += 1;
+        }
+        if is_closing {
+            depth = depth.saturating_sub(1);
+        }
+        // An empty object or array stays on one line.
+        let is_empty_pair = follows_opening && is_closing;
+        if !is_empty_pair && (follows_opening || is_closing || out.text.ends_with(',')) {
             out.push('\n')?;
             out.text
                 .extend(std::iter::repeat_n("  ", depth.min(INDENT_MAX)));
         }
         out.push(c)?;
-        out.text.extend((c == ':').then_some(' '));
+        if c == ':' {
+            out.text.push(' ');
+        }
         in_string = c == '"';
     }
     Some(())
 }
 
+/// Returns a hexadecimal dump of at most [`BINARY_BYTES_MAX`]: lines with an offset, 16 bytes, and their ASCII characters.
 fn dump(value: &[u8]) -> String {
     let mut text = String::new();
     for (line, bytes) in value.chunks(16).take(BINARY_BYTES_MAX / 16).enumerate() {
@@ -278,15 +294,12 @@ impl Shown {
         }
     }
 
+    /// Returns the approximate memory of its diff and its value.
     fn memory_bytes(&self) -> usize {
-        let lines = self
-            .diff
-            .iter()
-            .flatten()
-            .map(|(_, line)| LINE_BYTES + line.len());
-        lines
-            .chain(self.value.iter().map(|value| value.text.len()))
-            .sum()
+        let lines = self.diff.iter().flatten();
+        let diff_bytes: usize = lines.map(|(_, line)| LINE_BYTES + line.len()).sum();
+        let value_bytes = self.value.as_ref().map_or(0, |value| value.text.len());
+        diff_bytes + value_bytes
     }
 }
 
@@ -304,36 +317,39 @@ pub fn describe(
         let put = versions.get(at).filter(|version| version.version > 0)?;
         Some(Value::new(key, &put.value.0, put.revision, extras, limits))
     };
-    let count = versions.len() - usize::from(history.has_more && versions.len() > 1);
-    let mut all = Vec::from_iter(versions[..count].iter().map(Shown::listed));
+    let is_last_for_comparison = history.has_more && versions.len() > 1;
+    let count = versions.len() - usize::from(is_last_for_comparison);
+    let mut described = Vec::from_iter(versions[..count].iter().map(Shown::listed));
+    // Each value is decoded once: it is the older side of one diff, and then the newer side of the next.
     let mut value = decode(0);
     let mut bytes = 0;
-    for (at, shown) in all.iter_mut().enumerate() {
-        let is_known = versions[at..]
-            .iter()
-            .take(2)
-            .all(|version| !version.is_omitted);
-        if !is_known || bytes >= limits.page_bytes {
+    for (at, shown) in described.iter_mut().enumerate() {
+        let version = &versions[at];
+        let previous = versions.get(at + 1);
+        let lacks_values =
+            version.is_omitted || previous.is_some_and(|previous| previous.is_omitted);
+        if lacks_values || bytes >= limits.page_bytes {
             break;
         }
-        let before = decode(at + 1);
-        if let Some((old, new)) = before.as_ref().zip(value.as_ref()) {
+        let previous_value = decode(at + 1);
+        if let (Some(old), Some(new)) = (&previous_value, &value) {
             let lines = diff(&old.text, &new.text);
-            shown.diff_note =
-                lines
-                    .is_empty()
-                    .then(|| match versions[at].value == versions[at + 1].value {
-                        true => "the value is the same",
-                        false => "the values differ only in parts that are not shown",
-                    });
+            if lines.is_empty() {
+                let is_same = previous.is_some_and(|previous| previous.value == version.value);
+                shown.diff_note = Some(if is_same {
+                    "the value is the same"
+                } else {
+                    "the values differ only in parts that are not shown"
+                });
+            }
             shown.diff = Some(lines);
             shown.is_diff_cut = old.is_cut || new.is_cut;
         }
-        shown.value = std::mem::replace(&mut value, before);
+        shown.value = std::mem::replace(&mut value, previous_value);
         shown.is_omitted = false;
         bytes += shown.memory_bytes();
     }
-    all
+    described
 }
 
 #[cfg(test)]

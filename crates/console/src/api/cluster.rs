@@ -34,6 +34,7 @@ const HISTOGRAMS: [(&str, &str); 3] = [
     ("round_trip", "etcd_network_peer_round_trip_time_seconds"),
 ];
 
+/// Returns the cluster page: all members with their status and counters, and the doctor's report.
 pub(super) async fn overview(cluster: &impl Cluster) -> Result<Json, Failure> {
     let request = pb::MemberListRequest {
         linearizable: false,
@@ -45,6 +46,7 @@ pub(super) async fn overview(cluster: &impl Cluster) -> Result<Json, Failure> {
         .await?
         .unwrap_or_default();
     let mut members = Vec::new();
+    // Members that cannot report through a peer, such as those of etcd, are asked directly.
     let mut foreign = Vec::new();
     for member in list.members {
         match activities.iter().find(|activity| activity.id == member.id) {
@@ -73,6 +75,7 @@ pub(super) async fn overview(cluster: &impl Cluster) -> Result<Json, Failure> {
     }))
 }
 
+/// Returns a member's entry on the cluster page. Its lag is measured against the commit index `committed`.
 fn member(examined: &Examined, committed: u64) -> Json {
     let member = &examined.member;
     let metrics = examined.metrics.as_ref();
@@ -132,29 +135,37 @@ pub(super) async fn day(cluster: &impl Cluster) -> Result<Json, Failure> {
 pub(super) async fn heat(cluster: &impl Cluster, span: Span) -> Result<Json, Failure> {
     let add = |all: &mut Vec<_>, member: MemberActivity| all.extend(member.heat);
     let gathered = query::gather(cluster, ActivityRequest::Heat(span), add).await?;
-    let mut rows = BTreeMap::<String, Counts>::new();
+    let mut totals = BTreeMap::<String, Counts>::new();
     for (prefix, counts) in gathered.result.iter().flat_map(|(_, sums)| sums) {
-        rows.entry(prefix.clone()).or_default().add(counts, 1.0);
+        totals.entry(prefix.clone()).or_default().add(counts, 1.0);
     }
-    keep_heaviest(&mut rows, PREFIXES_MAX);
-    let has_others = rows.remove(OTHERS).is_some();
-    let prefixes = Vec::from_iter(rows.keys().map(Some).chain(has_others.then_some(None)));
+    keep_heaviest(&mut totals, PREFIXES_MAX);
+    let has_others = totals.remove(OTHERS).is_some();
+    let mut prefixes = Vec::from_iter(totals.keys().map(Some));
+    if has_others {
+        prefixes.push(None);
+    }
     let mut columns = BTreeMap::new();
     for (start_ms, sums) in &gathered.result {
         let column = columns
             .entry(start_ms)
             .or_insert_with(|| vec![Counts::default(); prefixes.len()]);
         for (prefix, counts) in sums {
-            let row = prefixes.iter().position(|row| *row == Some(prefix));
-            column[row.unwrap_or(prefixes.len() - 1)].add(counts, 1.0);
+            let own_row = prefixes.iter().position(|row| *row == Some(prefix));
+            // A prefix without a row of its own is counted in the last one.
+            let row = own_row.unwrap_or(prefixes.len() - 1);
+            column[row].add(counts, 1.0);
         }
     }
+    let columns = columns
+        .iter()
+        .map(|(start_ms, sums)| json!({"unix_ms": start_ms, "sums": sums}));
     Ok(json!({
         "unix_ms": cluster.unix_time_ms(),
         "column_ms": span.column_ms(),
         "columns_max": COLUMNS,
         "prefixes": prefixes,
-        "columns": Vec::from_iter(columns.iter().map(|(start_ms, sums)| json!({"unix_ms": start_ms, "sums": sums}))),
+        "columns": Vec::from_iter(columns),
         "missing": gathered.missing,
     }))
 }

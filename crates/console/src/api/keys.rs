@@ -16,6 +16,8 @@ const STEP_KEYS: i64 = 20;
 const SEARCH_STEP_KEYS: i64 = 1_000;
 /// Number of steps in a call of a search.
 const SEARCH_STEPS: usize = 20;
+/// Result of [`after`] and of `prefix_end` if no key can follow.
+const NO_NEXT_KEY: [u8; 1] = [0];
 
 /// Reads the names of the keys with a prefix from `from` on.
 async fn names(
@@ -40,7 +42,7 @@ fn start_of(key: &[u8]) -> &[u8] {
     &key[..key.len().min(KEY_BYTES_MAX)]
 }
 
-/// Returns the first key after this one that the console tells apart from it, or `[0]` if there is none.
+/// Returns the first key after this one that the console tells apart from it, or [`NO_NEXT_KEY`].
 fn after(key: &[u8]) -> Vec<u8> {
     match key.len() < KEY_BYTES_MAX {
         true => [key, &[0]].concat(),
@@ -48,6 +50,7 @@ fn after(key: &[u8]) -> Vec<u8> {
     }
 }
 
+/// Counts the keys with a prefix.
 async fn count(cluster: &impl Cluster, prefix: &[u8]) -> Result<pb::RangeResponse, Failure> {
     range(
         cluster,
@@ -60,7 +63,8 @@ async fn count(cluster: &impl Cluster, prefix: &[u8]) -> Result<pb::RangeRespons
     .await
 }
 
-/// Returns the keys and the further prefixes directly below a prefix. It skips what is below those, so its time does not grow with it.
+/// Returns a page of the keys and the folders directly below a prefix, starting at `from`. A folder is a prefix with one
+/// more segment. Its keys are only counted, and then skipped.
 pub(super) async fn level(
     cluster: &impl Cluster,
     prefix: &[u8],
@@ -69,26 +73,37 @@ pub(super) async fn level(
     let mut entries = Vec::new();
     let mut bytes = 0;
     let mut next = Some(from);
-    while let Some(from) = next.take_if(|_| entries.len() < ENTRIES_MAX && bytes < LIST_BYTES_MAX) {
+    while entries.len() < ENTRIES_MAX
+        && bytes < LIST_BYTES_MAX
+        && let Some(from) = next.take()
+    {
         let page = names(cluster, prefix, from, STEP_KEYS).await?;
-        let mut from = Vec::new();
+        // First key that the entries so far do not cover.
+        let mut uncovered = Vec::new();
         for kv in &page.kvs {
-            if kv.key < from || from == [0] {
+            if kv.key < uncovered || uncovered == NO_NEXT_KEY {
                 continue;
             }
-            let rest = start_of(&kv.key).get(prefix.len()..).unwrap_or_default();
-            let folder = rest.iter().position(|byte| is_separator(*byte));
-            let folder = folder.map(|at| &kv.key[..=prefix.len() + at]);
+            let below_prefix = start_of(&kv.key).get(prefix.len()..).unwrap_or_default();
+            let separator = below_prefix.iter().position(|byte| is_separator(*byte));
+            let folder = separator.map(|at| &kv.key[..=prefix.len() + at]);
             let name = key_text(folder.unwrap_or(&kv.key));
             bytes += name.len();
-            entries.push(match folder {
-                Some(folder) => json!({"name": name, "keys": count(cluster, folder).await?.count}),
-                None => json!({"name": name, "revision": kv.mod_revision, "version": kv.version}),
-            });
-            from = folder.map_or_else(|| after(&kv.key), prefix_end);
+            if let Some(folder) = folder {
+                let keys = count(cluster, folder).await?.count;
+                entries.push(json!({"name": name, "keys": keys}));
+                uncovered = prefix_end(folder);
+            } else {
+                entries.push(
+                    json!({"name": name, "revision": kv.mod_revision, "version": kv.version}),
+                );
+                uncovered = after(&kv.key);
+            }
         }
-        next = Some(from)
-            .filter(|from| page.more && !matches!(from[..], [] | [0]) && from.starts_with(prefix));
+        let is_key = !uncovered.is_empty() && uncovered != NO_NEXT_KEY;
+        if page.more && is_key && uncovered.starts_with(prefix) {
+            next = Some(uncovered);
+        }
     }
     let keys = count(cluster, prefix).await?.count;
     Ok(json!({"entries": entries, "keys": keys, "next": next.as_deref().map(escape)}))
@@ -101,30 +116,34 @@ pub(super) async fn search(
     from: Vec<u8>,
     text: &str,
 ) -> Result<Json, Failure> {
-    let mut found = Vec::new();
+    let mut matches = Vec::new();
     let mut bytes = 0;
     let mut searched = 0;
     let text = text.to_lowercase();
+    // Key at which the search continues, in the next step or the next call; `None` once all keys are searched.
     let mut next = Some(from);
     'steps: for _ in 0..SEARCH_STEPS {
         let Some(from) = next.take() else { break };
         let page = names(cluster, prefix, from, SEARCH_STEP_KEYS).await?;
         for (at, kv) in page.kvs.iter().enumerate() {
-            let name = Some(key_text(&kv.key)).filter(|name| name.to_lowercase().contains(&text));
-            bytes += name.as_ref().map_or(0, String::len);
-            found.extend(name);
+            let name = key_text(&kv.key);
+            if name.to_lowercase().contains(&text) {
+                bytes += name.len();
+                matches.push(name);
+            }
             searched += 1;
-            let is_full = found.len() == ENTRIES_MAX || bytes >= LIST_BYTES_MAX;
-            let is_last = at + 1 == page.kvs.len();
-            if is_full || is_last {
-                next = Some(after(&kv.key)).filter(|from| (page.more || !is_last) && *from != [0]);
+            let is_full = matches.len() == ENTRIES_MAX || bytes >= LIST_BYTES_MAX;
+            let is_last_of_page = at + 1 == page.kvs.len();
+            let has_more_keys = page.more || !is_last_of_page;
+            if (is_full || is_last_of_page) && has_more_keys {
+                next = Some(after(&kv.key)).filter(|from| *from != NO_NEXT_KEY);
             }
             if is_full {
                 break 'steps;
             }
         }
     }
-    Ok(json!({"keys": found, "searched": searched, "next": next.as_deref().map(escape)}))
+    Ok(json!({"keys": matches, "searched": searched, "next": next.as_deref().map(escape)}))
 }
 
 /// Returns a page of the deleted keys with a prefix.
@@ -134,12 +153,12 @@ pub(super) async fn deleted(
     from: Vec<u8>,
 ) -> Result<Json, Failure> {
     let request = DeletedKeysRequest { prefix, from };
-    let found: DeletedKeysResponse = query::operate(cluster, "DeletedKeys", request).await?;
-    let keys = found
+    let response: DeletedKeysResponse = query::operate(cluster, "DeletedKeys", request).await?;
+    let keys = response
         .keys
         .iter()
-        .map(|one| json!({"name": key_text(&one.key), "revision": one.revision}));
-    let next = match &found.next[..] {
+        .map(|deleted| json!({"name": key_text(&deleted.key), "revision": deleted.revision}));
+    let next = match &response.next[..] {
         [] => None,
         next if next.len() <= KEY_BYTES_MAX => Some(escape(next)),
         next => Some(escape(&after(next))),

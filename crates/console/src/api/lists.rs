@@ -23,15 +23,20 @@ fn name_text(name: impl AsRef<[u8]>) -> String {
     escape_start(name.as_ref(), KEY_BYTES_MAX)
 }
 
-/// Returns the first texts, as long as they fit into the `left` bytes of a list.
-fn first_texts(texts: impl Iterator<Item = String>, left: &mut usize) -> Vec<String> {
-    let fits = |text: &String| {
-        *left = left.saturating_sub(ITEM_BYTES + text.len());
-        *left > 0
-    };
-    texts.take_while(fits).collect()
+/// Returns the first texts, as long as they fit into `left_bytes`, and subtracts their size from it.
+fn first_texts(texts: impl Iterator<Item = String>, left_bytes: &mut usize) -> Vec<String> {
+    let mut fitting = Vec::new();
+    for text in texts {
+        *left_bytes = left_bytes.saturating_sub(ITEM_BYTES + text.len());
+        if *left_bytes == 0 {
+            break;
+        }
+        fitting.push(text);
+    }
+    fitting
 }
 
+/// Returns the page of leases that begins at `offset`, each with its TTL and its first keys.
 pub(super) async fn leases(cluster: &impl Cluster, offset: usize) -> Result<Json, Failure> {
     let all: pb::LeaseLeasesResponse = cluster
         .call("/etcdserverpb.Lease/LeaseLeases", pb::LeaseLeasesRequest {})
@@ -42,19 +47,21 @@ pub(super) async fn leases(cluster: &impl Cluster, offset: usize) -> Result<Json
             id: lease.id,
             keys: false,
         };
-        let found: pb::LeaseTimeToLiveResponse = cluster
+        let status: pb::LeaseTimeToLiveResponse = cluster
             .call("/etcdserverpb.Lease/LeaseTimeToLive", request)
             .await?;
         let keys = cluster.lease_keys(lease.id).await?;
+        // The lease has ended since it was listed.
+        if status.ttl < 0 {
+            continue;
+        }
         let first_keys = Vec::from_iter(keys.iter().take(LEASE_KEYS_MAX).map(name_text));
-        leases.extend((found.ttl >= 0).then(|| {
-            json!({
-                "id": format!("{:016x}", lease.id),
-                "remaining_s": found.ttl,
-                "granted_s": found.granted_ttl,
-                "keys": keys.len(),
-                "first_keys": first_keys,
-            })
+        leases.push(json!({
+            "id": format!("{:016x}", lease.id),
+            "remaining_s": status.ttl,
+            "granted_s": status.granted_ttl,
+            "keys": keys.len(),
+            "first_keys": first_keys,
         }));
     }
     Ok(json!({"count": all.leases.len(), "page_size": LEASES_MAX, "leases": leases}))
@@ -66,15 +73,18 @@ pub(super) async fn access(cluster: &impl Cluster, name: String) -> Result<Json,
     let user: pb::AuthUserGetResponse = cluster.call("/etcdserverpb.Auth/UserGet", request).await?;
     let is_root = user.roles.iter().any(|role| role == "root");
     let mut ranges = BTreeSet::new();
-    for role in user.roles.into_iter().filter(|_| !is_root).take(NAMES_MAX) {
+    // Root may read everything, so its roles need not be looked up.
+    let roles = if is_root { Vec::new() } else { user.roles };
+    for role in roles.into_iter().take(NAMES_MAX) {
         let request = pb::AuthRoleGetRequest { role };
         let role: pb::AuthRoleGetResponse =
             cluster.call("/etcdserverpb.Auth/RoleGet", request).await?;
         let readable = role
             .perm
             .iter()
-            .filter(|one| one.perm_type() != PermissionType::Write);
-        let texts = readable.map(|one| range_text(&one.key, &one.range_end, KEY_BYTES_MAX));
+            .filter(|permission| permission.perm_type() != PermissionType::Write);
+        let texts = readable
+            .map(|permission| range_text(&permission.key, &permission.range_end, KEY_BYTES_MAX));
         ranges.extend(texts.take(NAMES_MAX.saturating_sub(ranges.len())));
     }
     Ok(json!({"is_root": is_root, "ranges": ranges}))

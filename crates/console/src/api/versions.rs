@@ -22,6 +22,7 @@ pub(super) async fn history(
     let request = HistoryRequest {
         key: escape(key),
         before,
+        // The oldest version is only read for the diff of the next one.
         limit: count.unwrap_or(VERSIONS_MAX).clamp(1, VERSIONS_MAX) + 1,
         is_brief: true,
     };
@@ -59,10 +60,13 @@ pub(super) async fn value(
         limit: 1,
         is_brief: false,
     };
-    let found = query::history(cluster, &request).await?.versions.pop();
-    let put = found.filter(|found| found.revision == revision && found.version > 0);
-    put.map(|put| put.value.0)
-        .ok_or_else(|| Failure::invalid(format!("no value is stored for revision {revision}")))
+    match query::history(cluster, &request).await?.versions.pop() {
+        // Version 0 is a deletion.
+        Some(put) if put.revision == revision && put.version > 0 => Ok(put.value.0),
+        _ => Err(Failure::invalid(format!(
+            "no value is stored for revision {revision}"
+        ))),
+    }
 }
 
 /// Compares the version at `before` with that at another revision, or with a draft if that revision is 0.

@@ -65,23 +65,26 @@ struct Queue {
 }
 
 impl Queue {
-    /// Returns true if a user may have another limited line, and otherwise counts it as skipped.
+    /// Returns true if a user may have another rate-limited line, and otherwise counts it as skipped.
+    ///
+    /// This is a token bucket, stored as the time at which it is full again. Each line moves that time by one interval.
     fn admit(&mut self, now_ms: u64, user: &str) -> bool {
         let burst_ms = BURST_LINES * LINE_INTERVAL_MS;
+        // Users with a full bucket need no entry, and make room for a new one.
         if !self.rested_ms.contains_key(user) {
-            self.rested_ms.retain(|_, rested_ms| *rested_ms > now_ms);
+            self.rested_ms.retain(|_, full_at_ms| *full_at_ms > now_ms);
         }
-        let has_room = self.rested_ms.len() < USERS_MAX || self.rested_ms.contains_key(user);
-        let user = if has_room { user } else { "" };
-        let rested_ms = self.rested_ms.entry(user.to_owned()).or_default();
-        // The clock may have stepped back.
-        *rested_ms = (*rested_ms).clamp(now_ms, now_ms + burst_ms);
-        let is_admitted = *rested_ms + LINE_INTERVAL_MS <= now_ms + burst_ms;
-        match is_admitted {
-            true => *rested_ms += LINE_INTERVAL_MS,
-            false => *self.skipped.entry(user.to_owned()).or_default() += 1,
+        let has_own_bucket = self.rested_ms.len() < USERS_MAX || self.rested_ms.contains_key(user);
+        let user = if has_own_bucket { user } else { "" };
+        let full_at_ms = self.rested_ms.entry(user.to_owned()).or_default();
+        // The upper bound only matters if the clock has stepped back.
+        *full_at_ms = (*full_at_ms).clamp(now_ms, now_ms + burst_ms);
+        if *full_at_ms + LINE_INTERVAL_MS > now_ms + burst_ms {
+            *self.skipped.entry(user.to_owned()).or_default() += 1;
+            return false;
         }
-        is_admitted
+        *full_at_ms += LINE_INTERVAL_MS;
+        true
     }
 
     /// Queues the counts of the skipped lines, if that is due.
@@ -132,6 +135,7 @@ impl AuditLog {
         if queue.admit(unix_ms, &cut(user, Sizes::SHORT.user)) {
             self.push(&mut queue, unix_ms, &line.within(&Sizes::SHORT));
         } else if !had_skipped {
+            // The writer must wake up to report the skipped lines.
             self.changed.notify_one();
         }
     }
@@ -142,22 +146,27 @@ impl AuditLog {
         self.push(&mut self.queue.lock(), unix_ms, &line);
     }
 
+    /// Appends `line`, a JSON object, with the time as its first field. Counts it as dropped if the queue is full.
     fn push(&self, queue: &mut Queue, unix_ms: u64, line: &impl serde::Serialize) {
-        let before = queue.bytes.len();
-        if before >= QUEUE_BYTES_MAX {
+        let len_before = queue.bytes.len();
+        if len_before >= QUEUE_BYTES_MAX {
             return self.count_dropped(1);
         }
-        if queue.stamp.0 != unix_ms || queue.stamp.1.is_empty() {
-            queue.stamp = (unix_ms, line_start(unix_ms));
+        // Lines of the same millisecond share the formatted time.
+        let (stamp_ms, stamp) = &mut queue.stamp;
+        if *stamp_ms != unix_ms || stamp.is_empty() {
+            *stamp_ms = unix_ms;
+            *stamp = line_start(unix_ms);
         }
-        // The brace of the line becomes the comma after the time.
-        queue.bytes.extend(queue.stamp.1.as_bytes());
-        let comma = queue.bytes.len();
-        // Texts and numbers always fit into a vector.
+        queue.bytes.extend(stamp.as_bytes());
+        // The opening brace of `line` becomes the comma after the time.
+        let brace_at = queue.bytes.len();
+        // Writing texts and numbers to a vector cannot fail.
         let _ = serde_json::to_writer(&mut queue.bytes, line);
-        queue.bytes[comma] = b',';
+        queue.bytes[brace_at] = b',';
         queue.bytes.push(b'\n');
-        if before == 0 || (before + 1..=queue.bytes.len()).contains(&BATCH_BYTES) {
+        let fills_batch = len_before < BATCH_BYTES && queue.bytes.len() >= BATCH_BYTES;
+        if len_before == 0 || fills_batch {
             self.changed.notify_one();
         }
     }
@@ -185,16 +194,18 @@ impl AuditLog {
         format!("{},\"dropped\":{lines}}}\n", line_start(unix_ms))
     }
 
-    /// Waits for lines, and exchanges them for the empty `batch`. There may be none while skipped ones wait for their report.
-    /// Returns false with the last ones.
+    /// Waits for lines, and swaps them into the empty `batch`. It may stay empty while skipped lines wait for their report.
+    /// Returns false if the log is closed, so that this is the last batch.
     pub fn take(&self, unix_time_ms: fn() -> u64, batch: &mut Vec<u8>) -> bool {
         let mut queue = self.queue.lock();
         let is_empty = |queue: &mut Queue| queue.bytes.is_empty() && !queue.is_closed;
         self.changed.wait_while(&mut queue, |queue| {
             is_empty(queue) && queue.skipped.is_empty()
         });
+        // With only skipped lines to report, the wait for a line is limited.
         self.changed
             .wait_while_for(&mut queue, is_empty, SKIPPED_DELAY);
+        // A short delay lets further lines join the batch.
         let is_small = |queue: &mut Queue| {
             queue.bytes.len() < BATCH_BYTES && !queue.is_closed && !queue.is_urgent
         };

@@ -31,17 +31,18 @@ struct Entry {
 impl Authors {
     /// Adds a revision after all others, and forgets the oldest ones.
     pub fn add(&mut self, revision: i64, author: Author) {
-        let place = (author.remote, author.method);
+        // Revisions from the same connection, method and user share one `Author`.
+        let share_key = (author.remote, author.method);
         let mut bytes = size_of::<Entry>();
-        let author = match self.shared.get(&place) {
-            Some(known) if known.user == author.user => known.clone(),
+        let author = match self.shared.get(&share_key) {
+            Some(shared) if shared.user == author.user => shared.clone(),
             _ => {
                 if self.shared.len() >= SHARED_MAX {
                     self.shared.clear();
                 }
                 bytes += AUTHOR_BYTES + author.user.len();
                 let author = Arc::new(author);
-                self.shared.insert(place, author.clone());
+                self.shared.insert(share_key, author.clone());
                 author
             }
         };

@@ -65,6 +65,7 @@ impl Day {
     }
 }
 
+/// Returns the load between two readings. An interval below one second counts as one second.
 #[expect(clippy::cast_possible_truncation, reason = "a chart needs few digits")]
 fn sample(before: &Reading, now: &Reading) -> Sample {
     let old = Metrics::parse(&before.metrics);
@@ -72,7 +73,7 @@ fn sample(before: &Reading, now: &Reading) -> Sample {
     let took = Duration::from_millis(now.unix_ms.saturating_sub(before.unix_ms).max(1_000));
     let rate = |increase: f64| (increase / took.as_secs_f64()) as f32;
     let value = |name| new.value(name).unwrap_or(0.0) as f32;
-    // The last bucket has no bound, and JSON has no such number.
+    // The last bucket's bound is infinite, which JSON cannot represent.
     let p99 = |name| new.p99(&old, name).unwrap_or(0.0).min(60.0) as f32;
     Sample {
         unix_ms: now.unix_ms,

@@ -91,12 +91,13 @@ impl Report {
     /// Runs all checks. `now_s` is the time in seconds since 1970.
     pub fn of(members: &[Examined], now_s: f64) -> Self {
         let voters = Vec::from_iter(members.iter().filter(|m| !m.member.is_learner));
-        let led = voters.iter().filter(|m| m.has_leader() == Some(true));
+        let voters_with_leader = voters.iter().filter(|m| m.has_leader() == Some(true));
+        // Such a member is known only by its ID, from the metrics of another one.
         let is_unlisted = |m: &pb::Member| m.peer_ur_ls.is_empty() && m.client_ur_ls.is_empty();
         let mut report = Self {
             voters: voters.len(),
             has_unknown_roles: members.iter().any(|m| is_unlisted(&m.member)),
-            led_voters: led.map(|m| m.member.id).collect(),
+            led_voters: voters_with_leader.map(|m| m.member.id).collect(),
             ..Self::default()
         };
         let statuses = members
@@ -143,10 +144,15 @@ impl Report {
 
     /// Returns the number of voters that may still fail; `None` without a quorum, or if the voters are not known.
     pub fn tolerated_failures(&self) -> Option<usize> {
-        let needed = self.voters / 2 + 1 + self.unlinked_voters;
-        let spare = self.healthy_voters.saturating_sub(needed);
-        (self.has_quorum == Some(true) && !self.has_unknown_roles)
-            .then(|| spare.min(self.intact_voters.saturating_sub(1)))
+        if self.has_quorum != Some(true) || self.has_unknown_roles {
+            return None;
+        }
+        let quorum = self.voters / 2 + 1;
+        let spare = self
+            .healthy_voters
+            .saturating_sub(quorum + self.unlinked_voters);
+        // One intact copy of the data must remain.
+        Some(spare.min(self.intact_voters.saturating_sub(1)))
     }
 
     /// Returns the advice to replace a lost member. It is empty unless a majority of the voters works without it.
@@ -169,7 +175,7 @@ impl Report {
             let address = url.split_once("://").map_or(&url[..], |(_, rest)| rest);
             urls.entry(*leader).or_default().insert(address);
         }
-        let named = urls.into_iter().map(|(id, urls)| {
+        let descriptions = urls.into_iter().map(|(id, urls)| {
             format!(
                 "{id:x} is the leader at {}",
                 Vec::from_iter(urls).join(", ")
@@ -177,14 +183,19 @@ impl Report {
         });
         let problem = format!(
             "Clients get different data: the members have different leaders (split brain). {}.",
-            Vec::from_iter(named).join("; ")
+            Vec::from_iter(descriptions).join("; ")
         );
         // The other findings of this kind have the same cause, and say more about it.
-        if self.findings.iter().any(|found| found.check == "foreign") {
+        if self
+            .findings
+            .iter()
+            .any(|finding| finding.check == "foreign")
+        {
             return;
         }
         let finding = self.add("foreign", None, problem, FOREIGN_REMEDY);
         finding.critical().run("endpoint status -w table");
+        // The new finding moves to the front, where it decides the verdict.
         self.findings.rotate_right(1);
     }
 
@@ -221,6 +232,7 @@ impl Report {
         &mut self.findings[at]
     }
 
+    /// Finds certificates that expire soon, and a lack of disk space.
     fn check_resources(&mut self, examined: &Examined, metrics: &Metrics) {
         let who = Some(examined);
         for (file, days) in metrics.series("quorate_certificate_expiry_days") {
@@ -247,35 +259,41 @@ impl Report {
             let header = examined.status.as_ref().ok()?.header?;
             Some(header.cluster_id).filter(|id| *id != 0)
         };
-        if BTreeSet::from_iter(members.iter().filter_map(id_of)).len() > 1 {
-            let describe = |m: &Examined| Some(format!("{:x} at {}", id_of(m)?, m.endpoint));
-            let ids = Vec::from_iter(members.iter().filter_map(describe)).join(", ");
-            let problem = format!(
-                "Clients get different data: the client URLs belong to different clusters: {ids}."
-            );
-            self.add("foreign", None, problem, FOREIGN_REMEDY)
-                .critical();
+        let cluster_ids = BTreeSet::from_iter(members.iter().filter_map(id_of));
+        if cluster_ids.len() <= 1 {
+            return;
         }
+        let mut descriptions = Vec::new();
+        for examined in members {
+            if let Some(id) = id_of(examined) {
+                descriptions.push(format!("{id:x} at {}", examined.endpoint));
+            }
+        }
+        let problem = format!(
+            "Clients get different data: the client URLs belong to different clusters: {}.",
+            descriptions.join(", ")
+        );
+        self.add("foreign", None, problem, FOREIGN_REMEDY)
+            .critical();
     }
 
     /// Finds two members with one leader that have different revisions after the same entry.
     fn check_revisions(&mut self, members: &[Examined]) {
-        let place = |m: &Examined| {
-            let status = m.status.as_ref().ok().filter(|status| status.leader != 0)?;
-            let (index, revision) = m.settled?;
-            Some(((status.leader, status.raft_term, index), revision))
-        };
-        let placed = Vec::from_iter(members.iter().filter_map(|m| Some((m, place(m)?))));
-        let differing = placed.iter().find_map(|(one, (at, revision))| {
-            let (other, (_, its)) = placed.iter().find(|(_, p)| p.0 == *at && p.1 > *revision)?;
-            Some(format!(
-                "Clients get different data: at Raft index {}, {} is at revision {revision}, but {} is at {its}.",
-                at.2,
-                one.label(),
-                other.label()
-            ))
-        });
-        if let Some(problem) = differing {
+        let applied = Vec::from_iter(members.iter().filter_map(Applied::of));
+        for one in &applied {
+            let is_ahead =
+                |other: &&Applied<'_>| other.is_at_entry_of(one) && other.revision > one.revision;
+            let Some(other) = applied.iter().find(is_ahead) else {
+                continue;
+            };
+            let problem = format!(
+                "Clients get different data: at Raft index {}, {} is at revision {}, but {} is at {}.",
+                one.index,
+                one.examined.label(),
+                one.revision,
+                other.examined.label(),
+                other.revision
+            );
             let finding = self.add(
                 "revision",
                 None,
@@ -283,9 +301,11 @@ impl Report {
                 "compare hashes to find the diverged member",
             );
             finding.critical().run("endpoint hashkv --cluster");
+            return;
         }
     }
 
+    /// Reports repairs of the last day, damage that a scrub has found, and a scrub that is overdue.
     fn check_healing(&mut self, examined: &Examined, metrics: &Metrics, now_s: f64) {
         let who = Some(examined);
         let label = examined.label();
@@ -294,13 +314,15 @@ impl Report {
             self.notes.push(format!("A repair is in progress: {label} is sending its data to a member that is offline until the repair completes."));
         }
         for (fault, at_s) in metrics.series("quorate_repair_last_time_seconds") {
-            // A time in the future is that of a clock which was wrong.
-            if (-CLOCK_SKEW_S..DAY_S).contains(&(now_s - at_s)) {
-                let problem = match (fault.concat().as_str(), age(now_s - at_s)) {
-                    ("loss", age) => {
+            let age_s = now_s - at_s;
+            // A time far in the future comes from a clock that was wrong.
+            if (-CLOCK_SKEW_S..DAY_S).contains(&age_s) {
+                let age = age(age_s);
+                let problem = match fault.concat().as_str() {
+                    "loss" => {
                         format!("rejoined under a new ID {age} ago after losing its disk or WAL")
                     }
-                    (fault, age) => format!("repaired itself {age} ago after detecting {fault}"),
+                    fault => format!("repaired itself {age} ago after detecting {fault}"),
                 };
                 let remedy = "check its disk and memory for hardware errors";
                 self.add("repair", who, problem, remedy);
@@ -319,25 +341,26 @@ impl Report {
             return;
         };
         let started_s = metrics.value("process_start_time_seconds").unwrap_or(now_s);
-        let text = match ended_s > 0.0 {
-            true => format!("was last scrubbed {} ago", age(now_s - ended_s)),
-            false => "has never been scrubbed".to_owned(),
+        let was_scrubbed = ended_s > 0.0;
+        let text = if was_scrubbed {
+            format!("was last scrubbed {} ago", age(now_s - ended_s))
+        } else {
+            "has never been scrubbed".to_owned()
         };
-        match now_s - ended_s > SCRUB_AGE_S_MAX && now_s - started_s > DAY_S {
-            true => self
-                .add(
-                    "scrub",
-                    who,
-                    format!("this member {text}"),
-                    "run a scrub to check its files for corruption",
-                )
-                .run(scrub),
-            false if ended_s > 0.0 => self.notes.push(format!("{label} {text}.")),
-            false => {}
+        // A member gets a day after its start to catch up.
+        let is_overdue = now_s - ended_s > SCRUB_AGE_S_MAX && now_s - started_s > DAY_S;
+        if is_overdue {
+            let remedy = "run a scrub to check its files for corruption";
+            self.add("scrub", who, format!("this member {text}"), remedy)
+                .run(scrub);
+        } else if was_scrubbed {
+            self.notes.push(format!("{label} {text}."));
         }
     }
 
+    /// Finds settings whose values differ between the members.
     fn check_settings(&mut self, members: &[Examined]) {
+        // For each setting, its value on each member, with that member's label.
         let mut settings: BTreeMap<String, Vec<(String, String)>> = BTreeMap::new();
         for examined in members {
             let mut add = |name: &str, value: &str| {
@@ -346,33 +369,28 @@ impl Report {
                     .or_default()
                     .push((value.to_owned(), examined.label()))
             };
-            // etcd before 3.6 does not tell its quota.
-            if let Some(status) = examined
-                .status
-                .as_ref()
-                .ok()
-                .filter(|status| status.db_size_quota != 0)
+            // etcd before 3.6 does not report its quota.
+            if let Ok(status) = &examined.status
+                && status.db_size_quota != 0
             {
                 add("quota-backend-bytes", &status.db_size_quota.to_string());
             }
-            for (labels, _) in examined
-                .metrics
-                .iter()
-                .flat_map(|m| m.series("quorate_setting_info"))
-            {
+            let Some(metrics) = &examined.metrics else {
+                continue;
+            };
+            for (labels, _) in metrics.series("quorate_setting_info") {
                 if let [name, value] = labels[..] {
                     add(name, value);
                 }
             }
         }
         for (name, values) in settings {
-            if BTreeSet::from_iter(values.iter().map(|(value, _)| value)).len() > 1 {
-                let values = Vec::from_iter(
-                    values
-                        .iter()
-                        .map(|(value, label)| format!("{value} on {label}")),
-                );
-                let problem = format!("--{name} differs: {}", values.join(", "));
+            let distinct = BTreeSet::from_iter(values.iter().map(|(value, _)| value));
+            if distinct.len() > 1 {
+                let each = values
+                    .iter()
+                    .map(|(value, label)| format!("{value} on {label}"));
+                let problem = format!("--{name} differs: {}", Vec::from_iter(each).join(", "));
                 self.add(
                     "settings",
                     None,
@@ -384,6 +402,35 @@ impl Report {
     }
 }
 
+/// The revision that a member had after an entry, with the leader and the term that it reports.
+struct Applied<'a> {
+    examined: &'a Examined,
+    leader: u64,
+    term: u64,
+    index: u64,
+    revision: i64,
+}
+
+impl<'a> Applied<'a> {
+    /// Returns `None` unless the member has a leader, and has reported an index together with its revision.
+    fn of(examined: &'a Examined) -> Option<Self> {
+        let status = examined.status.as_ref().ok()?;
+        let (index, revision) = examined.settled?;
+        (status.leader != 0).then_some(Self {
+            examined,
+            leader: status.leader,
+            term: status.raft_term,
+            index,
+            revision,
+        })
+    }
+
+    fn is_at_entry_of(&self, other: &Self) -> bool {
+        self.leader == other.leader && self.term == other.term && self.index == other.index
+    }
+}
+
+/// Formats a duration in the largest unit of which it has at least two.
 fn age(seconds: f64) -> String {
     let units = [(DAY_S, "d"), (3_600.0, "h"), (60.0, "min")];
     let (size, unit) = units

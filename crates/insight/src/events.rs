@@ -86,13 +86,17 @@ impl EventLog {
         log
     }
 
-    /// Adds an event, and returns true, unless there is one with its id.
+    /// Adds an event unless there is one with its ID, and returns true if it did. If its kind is at the limit, the
+    /// oldest event of that kind is removed.
     pub fn add(&mut self, event: Event) -> bool {
         if !event.id.is_empty() && self.0.iter().any(|known| known.id == event.id) {
             return false;
         }
-        let mut same = (0..self.0.len()).filter(|at| self.0[*at].kind == event.kind);
-        if let Some(oldest) = same.next().filter(|_| same.count() + 1 >= EVENTS_MAX) {
+        let is_same_kind = |known: &Event| known.kind == event.kind;
+        let count = self.0.iter().filter(|known| is_same_kind(known)).count();
+        if count >= EVENTS_MAX
+            && let Some(oldest) = self.0.iter().position(is_same_kind)
+        {
             self.0.remove(oldest);
         }
         self.0.push(event);
@@ -122,18 +126,27 @@ pub fn merge(members: impl IntoIterator<Item = (String, Vec<Event>)>) -> Vec<Eve
         .flat_map(|(name, events)| events.into_iter().map(move |event| (name.clone(), event)));
     let mut named = Vec::from_iter(named);
     named.sort_by_key(|(_, event)| event.unix_ms);
-    let mut all = Vec::<Event>::new();
-    let mut places = BTreeMap::new();
+    let mut merged = Vec::<Event>::new();
+    let mut position_by_id = BTreeMap::new();
     for (name, event) in named {
-        let at = match event.id.is_empty() {
-            true => all.len(),
-            false => *places.entry(event.id.clone()).or_insert(all.len()),
+        let next_position = merged.len();
+        // An event without an ID is never the same as another one.
+        let position = if event.id.is_empty() {
+            next_position
+        } else {
+            *position_by_id
+                .entry(event.id.clone())
+                .or_insert(next_position)
         };
-        all.extend((at == all.len()).then_some(event));
-        all[at].members.push(name);
+        if position == next_position {
+            merged.push(event);
+        }
+        merged[position].members.push(name);
     }
-    all.iter_mut().for_each(|event| event.members.sort());
-    all
+    for event in &mut merged {
+        event.members.sort();
+    }
+    merged
 }
 
 #[cfg(test)]

@@ -46,10 +46,12 @@ pub type Column = (u64, BTreeMap<String, Counts>);
 pub(crate) fn group_of(key: &[u8], end: &[u8]) -> String {
     let key = common_prefix(key, end);
     let key = &key[..key.len().min(PREFIX_BYTES_MAX)];
-    let ends = (1..key.len()).filter(|at| is_separator(key[*at])).take(2);
-    let len = ends
-        .last()
-        .map_or(key.len().min(FLAT_PREFIX_BYTES), |at| at + 1);
+    // A separator at the very start ends no segment.
+    let separators = (1..key.len()).filter(|at| is_separator(key[*at]));
+    let len = match separators.take(2).last() {
+        Some(separator) => separator + 1,
+        None => key.len().min(FLAT_PREFIX_BYTES),
+    };
     escape(&key[..len])
 }
 
@@ -60,6 +62,7 @@ pub(crate) struct HeatLog {
 }
 
 impl HeatLog {
+    /// Adds `counts`, multiplied by `factor`, to the prefix in the current column of both spans.
     pub(crate) fn record(&mut self, now_ms: u64, prefix: &str, counts: &Counts, factor: f64) {
         for column in [self.minutes.at(now_ms), self.hours.at(now_ms)] {
             if let Some(sum) = column.get_mut(prefix) {

@@ -120,31 +120,42 @@ impl Limited {
     /// Returns a sentence about its state, without a full stop.
     #[must_use]
     pub fn problem(&self) -> String {
-        let limited = Resource::ALL
+        let prefix = &self.prefix;
+        if self.rule == GUARD_RULE {
+            let size_bytes = self.used.live_bytes.saturating_add(self.used.history_bytes);
+            let size = Resource::LiveBytes.show(size_bytes);
+            let consequence = if self.is_enforced {
+                ", so writes to that prefix are blocked"
+            } else {
+                ""
+            };
+            return format!(
+                "the database is near its quota, and the prefix \"{prefix}\" dominates it with {size}{consequence}"
+            );
+        }
+        let first_limited = Resource::ALL
             .into_iter()
             .find(|resource| self.limits.of(*resource) > 0);
-        let prefix = &self.prefix;
-        let resource = self.reached.or(limited).unwrap_or(Resource::LiveBytes);
+        let resource = self
+            .reached
+            .or(first_limited)
+            .unwrap_or(Resource::LiveBytes);
         let used = resource.show(self.used.of(resource));
         let limit = resource.show(self.limits.of(resource));
-        let what = ["of live data", "keys", "of history"][resource as usize];
-        let size =
-            Resource::LiveBytes.show(self.used.live_bytes.saturating_add(self.used.history_bytes));
-        let dominates = format!(
-            "the database is near its quota, and the prefix \"{prefix}\" dominates it with {size}"
-        );
-        match (self.rule == GUARD_RULE, self.is_enforced) {
-            (true, true) => format!("{dominates}, so writes to that prefix are blocked"),
-            (true, false) => dominates,
-            (false, true) => format!(
-                "the prefix \"{prefix}\" has {used} {what}, and its limit is {limit} ({})",
-                self.rule
-            ),
-            (false, false) => format!(
-                "the prefix \"{prefix}\" has {used} {what}, and its warn-only limit is {limit} ({})",
-                self.rule
-            ),
-        }
+        let unit = match resource {
+            Resource::LiveBytes => "of live data",
+            Resource::Keys => "keys",
+            Resource::HistoryBytes => "of history",
+        };
+        let kind = if self.is_enforced {
+            "limit"
+        } else {
+            "warn-only limit"
+        };
+        format!(
+            "the prefix \"{prefix}\" has {used} {unit}, and its {kind} is {limit} ({})",
+            self.rule
+        )
     }
 
     /// Returns the error of a write that it refuses.

@@ -44,28 +44,30 @@ struct Sample {
     value: f64,
 }
 
+impl Sample {
+    /// Parses a line such as `name{label="a",le="0.5"} 7`.
+    fn parse(line: &str) -> Option<Sample> {
+        let (series, value) = line.rsplit_once(' ')?;
+        let (name, labels) = series.split_once('{').unwrap_or((series, ""));
+        let bound = labels.split(',').find_map(|label| {
+            let after_quote = label.strip_prefix("le=\"")?;
+            after_quote.split('"').next()?.parse().ok()
+        });
+        Some(Sample {
+            name: name.to_owned(),
+            labels: labels.to_owned(),
+            bound,
+            value: value.parse().ok()?,
+        })
+    }
+}
+
 impl Metrics {
     /// Parses the samples, and skips all other lines.
     pub fn parse(text: &str) -> Metrics {
-        let sample = |line: &str| {
-            let (series, value) = line.rsplit_once(' ')?;
-            let (name, labels) = series.split_once('{').unwrap_or((series, ""));
-            let bound = labels
-                .split(',')
-                .find_map(|label| label.strip_prefix("le=\"")?.split('"').next()?.parse().ok());
-            Some(Sample {
-                name: name.to_owned(),
-                labels: labels.to_owned(),
-                bound,
-                value: value.parse().ok()?,
-            })
-        };
+        let lines = text.lines().filter(|line| !line.starts_with('#'));
         Metrics {
-            samples: text
-                .lines()
-                .filter(|line| !line.starts_with('#'))
-                .filter_map(sample)
-                .collect(),
+            samples: lines.filter_map(Sample::parse).collect(),
         }
     }
 
@@ -79,10 +81,9 @@ impl Metrics {
     /// Returns the samples of a metric, each with the values of its labels.
     pub fn series(&self, name: &str) -> impl Iterator<Item = (Vec<&str>, f64)> {
         self.named(name).map(|sample| {
-            (
-                sample.labels.split('"').skip(1).step_by(2).collect(),
-                sample.value,
-            )
+            // The values are the texts between pairs of quotation marks.
+            let label_values = sample.labels.split('"').skip(1).step_by(2);
+            (label_values.collect(), sample.value)
         })
     }
 

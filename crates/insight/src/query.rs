@@ -142,14 +142,10 @@ pub fn prefix_request(prefix: &[u8]) -> pb::RangeRequest {
 /// # Errors
 /// Those of the calls.
 pub async fn space(source: &impl Source, prefix: &[u8]) -> Result<Space, Failure> {
-    match ask(
-        source,
-        &SpaceRequest {
-            prefix: escape(prefix),
-        },
-    )
-    .await?
-    {
+    let request = SpaceRequest {
+        prefix: escape(prefix),
+    };
+    match ask(source, &request).await? {
         Some(space) => Ok(space),
         None => scan_space(source, prefix).await,
     }
@@ -192,11 +188,12 @@ pub async fn scan_space(source: &impl Source, prefix: &[u8]) -> Result<Space, Fa
             break;
         };
         request.key = [&last.key[..], &[0]].concat().into();
+        // The next page is sized by the average key of this one, but grows at most fourfold.
         let fitting = (page.kvs.len() * PAGE_BYTES / page.encoded_len()).clamp(1, PAGE_KEYS_MAX);
         request.limit = i64::try_from(fitting).unwrap_or(1).min(4 * request.limit);
         source.pause(PAGE_PAUSE).await;
     }
-    // Only root may ask for it.
+    // Only root may ask for the status. Without it, the sizes of the file stay 0.
     let status = source
         .call("/etcdserverpb.Maintenance/Status", pb::StatusRequest {})
         .await;
@@ -226,6 +223,8 @@ pub async fn history(
     }
 }
 
+/// Reads the versions of a key with etcd's API: each range asks for the revision just before the last version found. It
+/// ends at the key's creation or at a compacted revision.
 async fn history_by_ranges(
     source: &impl Source,
     request: &HistoryRequest,
@@ -233,18 +232,13 @@ async fn history_by_ranges(
     let mut history = HistoryResponse::default();
     let mut before = request.before;
     while history.versions.len() < request.limit {
-        let key = unescape(&request.key).into();
-        let revision = (before - 1).max(0);
-        let kv = match range(
-            source,
-            pb::RangeRequest {
-                key,
-                revision,
-                ..pb::RangeRequest::default()
-            },
-        )
-        .await
-        {
+        let read = pb::RangeRequest {
+            key: unescape(&request.key).into(),
+            // Revision 0 is the current one.
+            revision: (before - 1).max(0),
+            ..pb::RangeRequest::default()
+        };
+        let kv = match range(source, read).await {
             Err(failure) if failure.code == Failure::OUT_OF_RANGE => None,
             response => response?.kvs.pop(),
         };
@@ -280,7 +274,7 @@ pub struct OfCluster<T> {
     pub missing: Vec<String>,
 }
 
-/// Asks all members, and adds up what they tell.
+/// Asks all members for their activity, and combines their responses with `add`. Members that fail are listed as missing.
 ///
 /// # Errors
 /// Those of the call, or no member has the service.
@@ -289,20 +283,21 @@ pub async fn gather<T: Default>(
     request: ActivityRequest,
     mut add: impl FnMut(&mut T, MemberActivity),
 ) -> Result<OfCluster<T>, Failure> {
-    let mut all = OfCluster::default();
-    for member in ask(source, &request)
+    let members = ask(source, &request)
         .await?
-        .ok_or_else(Failure::needs_quorate)?
-    {
-        match &member.error {
-            Some(error) if member.name.is_empty() => {
-                all.missing.push(format!("{:x}: {error}", member.id))
-            }
-            Some(error) => all
-                .missing
-                .push(format!("{}: {error}", escape(member.name.as_bytes()))),
-            None => add(&mut all.result, member),
-        }
+        .ok_or_else(Failure::needs_quorate)?;
+    let mut all = OfCluster::default();
+    for member in members {
+        let Some(error) = &member.error else {
+            add(&mut all.result, member);
+            continue;
+        };
+        let name = if member.name.is_empty() {
+            format!("{:x}", member.id)
+        } else {
+            escape(member.name.as_bytes())
+        };
+        all.missing.push(format!("{name}: {error}"));
     }
     Ok(all)
 }

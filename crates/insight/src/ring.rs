@@ -17,24 +17,24 @@ impl<T: Default, const LEN_MS: u64, const COUNT: u64> Ring<T, LEN_MS, COUNT> {
     /// Returns the window of a time, and drops the outdated ones.
     pub(crate) fn at(&mut self, now_ms: u64) -> &mut T {
         let start_ms = now_ms - now_ms % LEN_MS;
-        // Another thread may have read the clock a moment later. Windows further ahead are from before a step of the clock.
-        let kept = Self::oldest_ms(now_ms)..=start_ms + LEN_MS;
-        if self
-            .windows
-            .back()
-            .is_none_or(|(last_ms, _)| *last_ms != start_ms)
-        {
+        if self.newest_start_ms() != Some(start_ms) {
+            // The next window stays, because another thread may have read the clock a moment later. Windows further ahead
+            // are from before the clock stepped back.
+            let kept = Self::oldest_ms(now_ms)..=start_ms + LEN_MS;
             self.windows.retain(|(at_ms, _)| kept.contains(at_ms));
         }
         if self
-            .windows
-            .back()
-            .is_none_or(|(last_ms, _)| *last_ms < start_ms)
+            .newest_start_ms()
+            .is_none_or(|newest_ms| newest_ms < start_ms)
         {
             self.windows.push_back((start_ms, T::default()));
         }
-        let last = self.windows.len() - 1;
-        &mut self.windows[last].1
+        let (_, window) = self.windows.back_mut().expect("a window was kept or added");
+        window
+    }
+
+    fn newest_start_ms(&self) -> Option<u64> {
+        self.windows.back().map(|(start_ms, _)| *start_ms)
     }
 
     /// Returns the window before the newest one.

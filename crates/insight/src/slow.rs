@@ -90,17 +90,18 @@ impl SlowCalls {
             || took_us > self.took_us_min.load(Ordering::Relaxed)
     }
 
-    /// Adds a call.
+    /// Adds a call to its window, which keeps only the slowest ones, the slowest first.
     pub fn record(&self, call: SlowCall) {
         let mut windows = self.windows.lock();
-        let number = call.unix_ms / WINDOW_MS;
+        let window_number = call.unix_ms / WINDOW_MS;
         let calls = windows.at(call.unix_ms);
         let at = calls.partition_point(|other| other.took_us >= call.took_us);
         calls.insert(at, call);
         calls.truncate(CALLS_MAX);
+        // Once the window is full, `wants` can reject faster calls without the lock.
         if let Some(fastest) = calls.get(CALLS_MAX - 1) {
             self.took_us_min.store(fastest.took_us, Ordering::Relaxed);
-            self.full_window.store(number, Ordering::Relaxed);
+            self.full_window.store(window_number, Ordering::Relaxed);
         }
     }
 

@@ -13,8 +13,10 @@ const NODES_MAX: usize = 400;
 pub const ROOT_BYTES_MAX: usize = 8 << 10;
 /// Longest prefix that is told apart, in bytes.
 const PREFIX_BYTES_MAX: usize = 512;
-/// A prefix is split if its largest part has at least the first share of it, and the prefix the second one of all, in percent.
-const SPLIT_PERCENT_MIN: (u64, u64) = (20, 5);
+/// A prefix is split if its largest part has at least this percentage of it.
+const SPLIT_PART_PERCENT_MIN: u64 = 20;
+/// The prefix itself must then have at least this percentage of the total.
+const SPLIT_PREFIX_PERCENT_MIN: u64 = 5;
 /// Number of parts of a split prefix that get a row of their own.
 const PARTS_MAX: usize = 15;
 
@@ -135,24 +137,27 @@ impl TreeBuilder {
         }
     }
 
-    /// Adds a key with the root's prefix.
+    /// Adds a key with the root's prefix. Keys must come in ascending order.
     pub fn add(&mut self, key: &[u8], sizes: Sizes) {
         let (root_len, _) = self.open[0];
         let start = &key[..key.len().min(root_len + PREFIX_BYTES_MAX)];
+        // The open prefixes that this key does not have are complete.
         while self.open.len() > 1 && !start.starts_with(&self.last[..self.open_len()]) {
             self.close();
         }
-        let from = self.open_len();
-        for (at, byte) in start.iter().enumerate().skip(from) {
+        // Each further segment of the key opens a prefix.
+        let shared_len = self.open_len();
+        for (at, byte) in start.iter().enumerate().skip(shared_len) {
             if is_separator(*byte) && self.open.len() <= Self::DEPTH_MAX {
                 self.open.push((at + 1, Sizes::default()));
             }
         }
-        if self.open_len() > from {
+        if self.open_len() > shared_len {
             self.last.clear();
             self.last.extend_from_slice(start);
         }
-        if sizes.bytes() >= self.bytes_min && start.len() == key.len() {
+        let is_whole_key = start.len() == key.len();
+        if is_whole_key && sizes.bytes() >= self.bytes_min {
             self.keep(key.to_vec(), Kind::Key, sizes);
         }
         if let Some((_, sum)) = self.open.last_mut() {
@@ -166,17 +171,21 @@ impl TreeBuilder {
         while self.open.len() > 1 {
             self.close();
         }
-        let (len, sizes) = self.open[0];
-        let nodes = self.largest.into_iter();
-        let nodes = BTreeMap::from_iter(nodes.map(|((_, Reverse(name)), sizes)| (name, sizes)));
-        let root = ((self.last[..len].to_vec(), Kind::Prefix), sizes);
-        nest(root, &mut nodes.into_iter().peekable())
+        let (root_len, root_sizes) = self.open[0];
+        let root_name = (self.last[..root_len].to_vec(), Kind::Prefix);
+        let mut by_name = BTreeMap::new();
+        for ((_, Reverse(name)), sizes) in self.largest {
+            by_name.insert(name, sizes);
+        }
+        nest((root_name, root_sizes), &mut by_name.into_iter().peekable())
     }
 
+    /// Returns the length of the longest open prefix.
     fn open_len(&self) -> usize {
         self.open.last().map_or(0, |(len, _)| *len)
     }
 
+    /// Completes the longest open prefix, and adds its sizes to its parent.
     fn close(&mut self) {
         let (len, sizes) = self.open.pop().unwrap_or_default();
         if sizes.bytes() >= self.bytes_min {
@@ -187,6 +196,7 @@ impl TreeBuilder {
         }
     }
 
+    /// Adds a node to the largest ones. If there are too many, drops the smallest and raises the size that later ones need.
     fn keep(&mut self, name: Vec<u8>, kind: Kind, sizes: Sizes) {
         self.largest
             .insert((sizes.bytes(), Reverse((name, kind))), sizes);
@@ -201,15 +211,12 @@ impl TreeBuilder {
 type Name = (Vec<u8>, Kind);
 type Named = (Name, Sizes);
 
-/// Returns a node with those of the `following` ones that are its parts. They are sorted by name.
-fn nest(
-    ((name, kind), sizes): Named,
-    following: &mut std::iter::Peekable<impl Iterator<Item = Named>>,
-) -> Node {
+/// Builds the tree below a node. Takes its descendants from the front of `following`, which is sorted by name.
+fn nest(node: Named, following: &mut std::iter::Peekable<impl Iterator<Item = Named>>) -> Node {
+    let ((name, kind), sizes) = node;
+    let is_descendant = |((other, _), _): &Named| kind == Kind::Prefix && other.starts_with(&name);
     let mut children = Vec::new();
-    while let Some(child) =
-        following.next_if(|((next, _), _)| kind == Kind::Prefix && next.starts_with(&name))
-    {
+    while let Some(child) = following.next_if(is_descendant) {
         children.push(nest(child, following));
     }
     children.sort_by_key(|child| Reverse(child.sizes.bytes()));
@@ -232,40 +239,43 @@ impl Node {
         rows
     }
 
-    fn split(&self, all_bytes: u64, rows: &mut Vec<Node>) {
-        let mut rest = self.sizes;
-        let is_shown = |part: &&Node| part.sizes.bytes() * 1_000 >= all_bytes;
+    /// Appends rows for the largest parts of this node, and one for the remainder. `total_bytes` is the size of the root.
+    fn split(&self, total_bytes: u64, rows: &mut Vec<Node>) {
+        let mut remainder = self.sizes;
+        // A part below 0.1 % of the total gets no row.
+        let is_shown = |part: &&Node| part.sizes.bytes() * 1_000 >= total_bytes;
         for part in self.children.iter().filter(is_shown).take(PARTS_MAX) {
-            rest.add(&part.sizes, -1);
-            match part.is_worth_a_split(all_bytes) {
-                true => part.split(all_bytes, rows),
-                false => rows.push(part.row(part.kind, part.sizes)),
+            remainder.add(&part.sizes, -1);
+            if part.is_worth_a_split(total_bytes) {
+                part.split(total_bytes, rows);
+            } else {
+                rows.push(part.row(part.kind, part.sizes));
             }
         }
-        if rest != Sizes::default() {
-            rows.push(self.row(
-                if rest == self.sizes {
-                    self.kind
-                } else {
-                    Kind::Rest
-                },
-                rest,
-            ));
+        if remainder != Sizes::default() {
+            let kind = if remainder == self.sizes {
+                self.kind
+            } else {
+                Kind::Rest
+            };
+            rows.push(self.row(kind, remainder));
         }
     }
 
-    fn is_worth_a_split(&self, all_bytes: u64) -> bool {
+    /// Returns true if rows for the parts of this node say more than one row for all of it.
+    fn is_worth_a_split(&self, total_bytes: u64) -> bool {
+        let Some(largest) = self.children.first() else {
+            return false;
+        };
         let bytes = self.sizes.bytes();
-        let (of_prefix, of_all) = SPLIT_PERCENT_MIN;
-        self.children.first().is_some_and(|largest| {
-            // A prefix with nearly all is no answer, if it has prefixes in it.
-            let is_all = bytes * 10 >= all_bytes * 9
-                && largest.kind == Kind::Prefix
-                && largest.sizes.bytes() * 50 >= bytes;
-            is_all
-                || largest.sizes.bytes() * 100 >= bytes * of_prefix
-                    && bytes * 100 >= all_bytes * of_all
-        })
+        let largest_bytes = largest.sizes.bytes();
+        // One row with 90 % of the total explains nothing, so a nested prefix with 2 % of it is reason enough.
+        let is_nearly_all = bytes * 10 >= total_bytes * 9;
+        if is_nearly_all && largest.kind == Kind::Prefix && largest_bytes * 50 >= bytes {
+            return true;
+        }
+        largest_bytes * 100 >= bytes * SPLIT_PART_PERCENT_MIN
+            && bytes * 100 >= total_bytes * SPLIT_PREFIX_PERCENT_MIN
     }
 
     fn row(&self, kind: Kind, sizes: Sizes) -> Node {

@@ -71,26 +71,32 @@ impl Stalls {
     /// applying entries. A write waits for at most two syncs: one that is under way, and its own.
     pub fn split(&self, from: Instant, to: Instant) -> (Duration, Duration) {
         let steps = self.steps.lock();
+        // A step is the pair of its beginning and its end. One that is still under way ends at `to`.
         let overlap = |(begun, ended): (Instant, Instant)| {
             ended.min(to).saturating_duration_since(begun.max(from))
         };
         let is_recent = |(_, ended): &(Instant, Instant)| *ended > from;
-        let ended = steps.syncs.iter().rev().copied().take_while(is_recent);
-        let syncs = Vec::from_iter(ended.chain(steps.syncing_since.map(|since| (since, to))));
-        let without_syncs = |(begun, ended): (Instant, Instant)| {
-            let inside = syncs.iter().filter(|(b, e)| *b >= begun && *e <= ended);
-            overlap((begun, ended)).saturating_sub(inside.copied().map(overlap).sum())
-        };
-        let applies = steps.applies.iter().rev().copied().take_while(is_recent);
-        let applies = applies.chain(steps.applying_since.map(|since| (since, to)));
-        let apply: Duration = applies.map(without_syncs).sum();
+        let finished_syncs = steps.syncs.iter().rev().copied().take_while(is_recent);
+        let running_sync = steps.syncing_since.map(|since| (since, to));
+        let syncs = Vec::from_iter(finished_syncs.chain(running_sync));
+        let finished_applies = steps.applies.iter().rev().copied().take_while(is_recent);
+        let running_apply = steps.applying_since.map(|since| (since, to));
+
+        let mut apply = Duration::ZERO;
+        for (begun, ended) in finished_applies.chain(running_apply) {
+            // An iteration of the raft loop may sync the log itself, which does not count as applying.
+            let nested_syncs = syncs
+                .iter()
+                .filter(|(sync_begun, sync_ended)| *sync_begun >= begun && *sync_ended <= ended);
+            let syncing: Duration = nested_syncs.copied().map(overlap).sum();
+            apply += overlap((begun, ended)).saturating_sub(syncing);
+        }
+
         let mut waits = Vec::from_iter(syncs.iter().copied().map(overlap));
         waits.sort_unstable();
-        let sync: Duration = waits.iter().rev().take(2).sum();
-        (
-            sync.min(to.saturating_duration_since(from).saturating_sub(apply)),
-            apply,
-        )
+        let two_longest: Duration = waits.iter().rev().take(2).sum();
+        let not_applying = to.saturating_duration_since(from).saturating_sub(apply);
+        (two_longest.min(not_applying), apply)
     }
 }
 

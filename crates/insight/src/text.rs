@@ -51,12 +51,13 @@ pub fn escape(key: &[u8]) -> String {
     text
 }
 
-/// Does the same with at most `bytes_max` of a key, and marks a cut with `…`.
+/// Works like [`escape`] on at most `bytes_max` of a key, and marks a cut with `…`.
 #[must_use]
 pub fn escape_start(key: &[u8], bytes_max: usize) -> String {
-    match key.get(..bytes_max).filter(|start| start.len() < key.len()) {
-        Some(start) => escape(start) + "…",
-        None => escape(key),
+    if key.len() > bytes_max {
+        escape(&key[..bytes_max]) + "…"
+    } else {
+        escape(key)
     }
 }
 
@@ -78,12 +79,15 @@ pub fn unescape(text: &str) -> Vec<u8> {
     while let Some((before, after)) = rest.split_once('\\') {
         key.extend(before.bytes());
         let digits = after.strip_prefix('x').and_then(|digits| digits.get(..2));
-        let (byte, len) = match digits.and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
-            Some(byte) => (byte, 3),
-            None => (b'\\', usize::from(after.starts_with('\\'))),
-        };
-        key.push(byte);
-        rest = &after[len..];
+        if let Some(digits) = digits
+            && let Ok(byte) = u8::from_str_radix(digits, 16)
+        {
+            key.push(byte);
+            rest = &after["xNN".len()..];
+        } else {
+            key.push(b'\\');
+            rest = after.strip_prefix('\\').unwrap_or(after);
+        }
     }
     key.extend(rest.bytes());
     key
@@ -101,12 +105,18 @@ pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
 /// Returns the longest prefix that all keys in the range of a request have.
 #[must_use]
 pub fn common_prefix<'a>(key: &'a [u8], end: &[u8]) -> &'a [u8] {
-    let same = key.iter().zip(end).take_while(|(a, b)| a == b).count();
-    let longer = key.get(..=same).filter(|longer| prefix_end(longer) == end);
     match end {
-        [] => key,
-        [0] => &[],
-        _ => longer.unwrap_or(&key[..same]),
+        // A single key.
+        [] => return key,
+        // All keys from `key` on.
+        [0] => return &[],
+        _ => {}
+    }
+    let shared_len = key.iter().zip(end).take_while(|(a, b)| a == b).count();
+    // The end is excluded, so one more byte is common if `end` is just the end of that longer prefix: `ab .. ac` has `ab`.
+    match key.get(..=shared_len) {
+        Some(longer) if prefix_end(longer) == end => longer,
+        _ => &key[..shared_len],
     }
 }
 

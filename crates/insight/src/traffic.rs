@@ -162,22 +162,17 @@ impl Traffic {
     }
 }
 
+/// Merges `others` into `rows`, keeps the heaviest ones, and sorts them by operations.
 fn add_rows<T: Ord + Clone>(rows: &mut Vec<Row<T>>, others: Vec<Row<T>>) {
     let mut table = Table::default();
     for row in rows.drain(..).chain(others) {
-        table
-            .items
-            .entry(row.item)
-            .or_default()
-            .add(&row.counts, 1.0);
+        let sum = table.items.entry(row.item).or_default();
+        sum.add(&row.counts, 1.0);
     }
     table.prune(KEPT_MAX);
-    rows.extend(
-        table
-            .items
-            .into_iter()
-            .map(|(item, counts)| Row { item, counts }),
-    );
+    for (item, counts) in table.items {
+        rows.push(Row { item, counts });
+    }
     rows.sort_by(|a, b| b.counts.operations().total_cmp(&a.counts.operations()));
 }
 
@@ -199,6 +194,7 @@ impl<T> Default for Table<T> {
 }
 
 impl<T: Ord + Clone> Table<T> {
+    /// Adds `counts`, multiplied by `factor`, to an item. Prunes a full table first, and clones the item only if it is new.
     fn add(&mut self, item: &T, counts: &Counts, factor: f64) {
         if self.items.len() >= ITEMS_MAX {
             self.prune(KEPT_MAX);
@@ -213,32 +209,35 @@ impl<T: Ord + Clone> Table<T> {
         }
     }
 
-    /// Keeps the heaviest items by each measure.
+    /// Keeps the `kept_max` heaviest items by each measure, and adds the most operations of a dropped item to the error.
     fn prune(&mut self, kept_max: usize) {
         let measures = Vec::from_iter(self.items.values().map(Counts::measures));
         let mut is_kept = vec![false; measures.len()];
         for measure in 0..4 {
-            let mut order =
-                Vec::from_iter((0..measures.len()).filter(|at| measures[*at][measure] > 0.0));
-            if order.len() > kept_max {
-                order.select_nth_unstable_by(kept_max, |a, b| {
-                    measures[*b][measure].total_cmp(&measures[*a][measure])
-                });
+            let amount = |item: usize| measures[item][measure];
+            let mut heaviest =
+                Vec::from_iter((0..measures.len()).filter(|item| amount(*item) > 0.0));
+            if heaviest.len() > kept_max {
+                heaviest.select_nth_unstable_by(kept_max, |a, b| amount(*b).total_cmp(&amount(*a)));
+                heaviest.truncate(kept_max);
             }
-            order
-                .iter()
-                .take(kept_max)
-                .for_each(|at| is_kept[*at] = true);
+            for item in heaviest {
+                is_kept[item] = true;
+            }
         }
-        let dropped = measures
-            .iter()
-            .zip(&is_kept)
-            .filter(|(_, is_kept)| !**is_kept);
-        self.error += dropped.map(|(measures, _)| measures[0]).fold(0.0, f64::max);
+        let mut most_dropped = 0.0_f64;
+        for ([operations, ..], is_kept) in measures.iter().zip(&is_kept) {
+            if !is_kept {
+                most_dropped = most_dropped.max(*operations);
+            }
+        }
+        self.error += most_dropped;
+        // `retain` visits the items in the same order as `values`.
         let mut is_kept = is_kept.into_iter();
         self.items.retain(|_, _| is_kept.next() == Some(true));
     }
 
+    /// Returns all items, with their counts multiplied by `factor`.
     fn rows(&self, factor: f64) -> Vec<Row<T>> {
         let row = |(item, counts): (&T, _)| {
             let mut row = Row {
@@ -306,10 +305,10 @@ impl TrafficLog {
         window.connections.add(&client, counts, weight);
         let client = client.without_port();
         let period = self.day.at(now_ms);
-        let is_new = period.items.is_empty();
+        let is_new_period = period.items.is_empty();
         period.add(&client, counts, weight);
-        if let Some(closed) = self.day.last_closed().filter(|_| is_new) {
-            closed.prune(PERIOD_CLIENTS);
+        if is_new_period && let Some(previous) = self.day.last_closed() {
+            previous.prune(PERIOD_CLIENTS);
         }
         window.clients.add(&client, counts, weight);
         for Share { key, end, counts } in shares {
@@ -331,7 +330,9 @@ impl TrafficLog {
     #[must_use]
     pub fn report(&self, now_ms: u64) -> Traffic {
         let since_ms = Windows::oldest_ms(now_ms).max(self.started_ms.min(now_ms));
-        let factor = 1.0 / Duration::from_millis((now_ms - since_ms).max(1_000)).as_secs_f64();
+        let covered = Duration::from_millis((now_ms - since_ms).max(1_000));
+        // This turns sums into rates per second.
+        let factor = 1.0 / covered.as_secs_f64();
         let mut traffic = Traffic {
             lagging_watchers: self.lagging.values().flatten().cloned().collect(),
             ..Traffic::default()

@@ -89,26 +89,31 @@ struct Written<'a> {
 /// Returns the last revision that a complete line of a file claims.
 #[must_use]
 pub fn last_revision(lines: &str) -> Option<i64> {
-    // A quotation mark within a text is escaped.
-    let (_, rest) = lines.rsplit_once('\n')?.0.rsplit_once(",\"revision\":")?;
-    rest.split([',', '}']).next()?.parse().ok()
+    let (complete_lines, _) = lines.rsplit_once('\n')?;
+    // This cannot match within a text, where a quotation mark is escaped.
+    let (_, after_name) = complete_lines.rsplit_once(",\"revision\":")?;
+    after_name.split([',', '}']).next()?.parse().ok()
 }
 
 impl Line<'_> {
     /// Returns the line with its texts cut, and with the keys that fit. Only the first key is cut.
     pub(super) fn within(&self, sizes: &Sizes) -> impl Serialize {
-        let mut bytes = 0;
-        let keys = self.keys.iter().enumerate().take_while(|(at, key)| {
+        let mut keys = Vec::new();
+        let mut keys_bytes = 0;
+        for key in self.keys {
             // Each key has two quotation marks and a comma.
-            bytes += key.chars().map(json_len).sum::<usize>() + 3;
-            *at == 0 || bytes <= sizes.keys
-        });
-        let keys = Vec::from_iter(keys.map(|(_, key)| cut(key, sizes.keys)));
+            keys_bytes += key.chars().map(json_len).sum::<usize>() + 3;
+            if keys_bytes > sizes.keys && !keys.is_empty() {
+                break;
+            }
+            keys.push(cut(key, sizes.keys));
+        }
+        let omitted_keys = self.more_keys + self.keys.len() - keys.len();
         Written {
             user: cut(self.user, sizes.user),
             address: self.address,
             method: cut(self.method, METHOD_BYTES_MAX),
-            more_keys: Some(self.more_keys + self.keys.len() - keys.len()).filter(|more| *more > 0),
+            more_keys: (omitted_keys > 0).then_some(omitted_keys),
             keys,
             target: cut(self.target, sizes.target),
             result: cut(self.result, sizes.result),
@@ -133,11 +138,13 @@ fn json_len(c: char) -> usize {
 /// Returns the start of a text that has at most `bytes_max` in JSON, and marks a cut with `…`.
 pub(super) fn cut(text: &str, bytes_max: usize) -> Cow<'_, str> {
     let mut bytes = 0;
-    let end = text.find(|c| {
+    for (at, c) in text.char_indices() {
         bytes += json_len(c);
-        bytes > bytes_max
-    });
-    end.map_or(text.into(), |end| format!("{}…", &text[..end]).into())
+        if bytes > bytes_max {
+            return format!("{}…", &text[..at]).into();
+        }
+    }
+    text.into()
 }
 
 #[cfg(test)]

@@ -6,65 +6,69 @@ const LAG_S_MAX: f64 = 60.0;
 const REMEDY: &str = "check the members' logs for backup errors";
 
 impl Report {
+    /// Reports the state of the continuous backup, by the member that reports the least lag and the newest entry.
     pub(super) fn check_backup(&mut self, members: &[Examined], now_s: f64) {
-        let metrics = || {
+        let all_metrics = || {
             members
                 .iter()
                 .filter_map(|examined| examined.metrics.as_ref())
         };
-        let values = |name| metrics().filter_map(move |m| m.value(name));
-        let least = |name| values(name).reduce(f64::min);
-        let is_broken = metrics().any(|m| {
-            m.value("quorate_backup_breaks_total") > Some(0.0)
-                && m.value("quorate_backup_revision") == Some(0.0)
+        let least = |name| {
+            let values = all_metrics().filter_map(|metrics| metrics.value(name));
+            values.reduce(f64::min)
+        };
+        let is_broken = all_metrics().any(|metrics| {
+            metrics.value("quorate_backup_breaks_total") > Some(0.0)
+                && metrics.value("quorate_backup_revision") == Some(0.0)
         });
-        metrics().for_each(|metrics| self.check_timeline(metrics));
-        let newest_age_s = least("quorate_backup_newest_entry_age_seconds");
-        match (least("quorate_backup_lag_seconds"), newest_age_s) {
-            _ if is_broken => {
-                let problem =
-                    "the latest state cannot be restored until a new base snapshot is uploaded";
-                self.add("backup", None, problem.to_owned(), REMEDY);
-            }
-            (Some(lag_s), _) if lag_s > LAG_S_MAX => {
-                let problem = format!("the last {} of writes are not in the backup", age(lag_s));
-                self.add("backup", None, problem, REMEDY);
-            }
-            (_, Some(age_s)) => self.notes.push(format!(
-                "The newest entry in the backup is {} old.",
-                age(age_s)
-            )),
-            _ if least("quorate_backup_revision").is_some() => {
-                self.notes.push(
-                    "The backup is uploading its first base snapshot. Nothing can be restored yet."
-                        .to_owned(),
-                );
-            }
-            _ => self
-                .notes
-                .push("No member reports a continuous backup.".to_owned()),
+        for metrics in all_metrics() {
+            self.check_timeline(metrics);
         }
-        let rehearsals = metrics().filter_map(|m| {
-            let time_s = m.value("quorate_backup_rehearsal_last_time_seconds")?;
-            Some((
-                time_s,
-                m.value("quorate_backup_rehearsal_duration_seconds")?,
-            ))
-        });
-        self.notes.extend(
-            rehearsals
-                .max_by(|a, b| a.0.total_cmp(&b.0))
-                .map(|last| match last {
-                    (0.0, _) => "No restore rehearsal has succeeded yet.".to_owned(),
-                    (time_s, took_s) => format!(
-                        "The last restore rehearsal was {} ago and took {}.",
-                        age((now_s - time_s).max(0.0)),
-                        age(took_s.ceil())
-                    ),
-                }),
-        );
+        if is_broken {
+            let problem =
+                "the latest state cannot be restored until a new base snapshot is uploaded";
+            self.add("backup", None, problem.to_owned(), REMEDY);
+        } else if let Some(lag_s) = least("quorate_backup_lag_seconds")
+            && lag_s > LAG_S_MAX
+        {
+            let problem = format!("the last {} of writes are not in the backup", age(lag_s));
+            self.add("backup", None, problem, REMEDY);
+        } else if let Some(age_s) = least("quorate_backup_newest_entry_age_seconds") {
+            let note = format!("The newest entry in the backup is {} old.", age(age_s));
+            self.notes.push(note);
+        } else if least("quorate_backup_revision").is_some() {
+            let note =
+                "The backup is uploading its first base snapshot. Nothing can be restored yet.";
+            self.notes.push(note.to_owned());
+        } else {
+            let note = "No member reports a continuous backup.";
+            self.notes.push(note.to_owned());
+        }
+        self.note_last_rehearsal(members, now_s);
     }
 
+    /// Notes the newest restore rehearsal of any member, if one reports rehearsals.
+    fn note_last_rehearsal(&mut self, members: &[Examined], now_s: f64) {
+        let rehearsals = members.iter().filter_map(|examined| {
+            let metrics = examined.metrics.as_ref()?;
+            let time_s = metrics.value("quorate_backup_rehearsal_last_time_seconds")?;
+            let took_s = metrics.value("quorate_backup_rehearsal_duration_seconds")?;
+            Some((time_s, took_s))
+        });
+        let newest = rehearsals.max_by(|(a_time_s, _), (b_time_s, _)| a_time_s.total_cmp(b_time_s));
+        let note = match newest {
+            None => return,
+            Some((0.0, _)) => "No restore rehearsal has succeeded yet.".to_owned(),
+            Some((time_s, took_s)) => format!(
+                "The last restore rehearsal was {} ago and took {}.",
+                age((now_s - time_s).max(0.0)),
+                age(took_s.ceil())
+            ),
+        };
+        self.notes.push(note);
+    }
+
+    /// Warns if a restore would have to choose among the archive's timelines.
     fn check_timeline(&mut self, metrics: &Metrics) {
         if let Some((labels, _)) = metrics.series("quorate_backup_needs_timeline").next() {
             let problem = format!(

@@ -91,6 +91,7 @@ impl Examined {
         self.status.as_ref().ok().map(|status| status.leader != 0)
     }
 
+    /// Returns `name (id)` for messages, or `(id)` if the member has no name.
     pub(super) fn label(&self) -> String {
         format!(
             "{} ({:x})",

@@ -13,18 +13,20 @@ struct Ignored<'a> {
 }
 
 impl Report {
+    /// Reports the peers that members ignore because they belong to another cluster or have another lineage.
     pub(super) fn check_foreign_peers(&mut self, members: &[Examined]) {
         let mut peers = BTreeMap::<u64, Ignored<'_>>::new();
-        for (examined, metrics) in members
-            .iter()
-            .filter_map(|m| Some((m, m.metrics.as_ref()?)))
-        {
+        for examined in members {
+            let Some(metrics) = &examined.metrics else {
+                continue;
+            };
             let label = examined.label();
             for (labels, up) in metrics.series("quorate_ignored_peer_up") {
                 if let [id, url] = labels[..]
                     && let Ok(id) = u64::from_str_radix(id, 16)
                 {
                     let peer = peers.entry(id).or_default();
+                    // This prefers any URL to an empty one.
                     peer.url = peer.url.max(url);
                     peer.is_running = peer.is_running || up > 0.0;
                     peer.reporters.push(label.clone());
@@ -35,6 +37,7 @@ impl Report {
                 .filter(|(_, count)| *count > 0.0)
             {
                 let cause = match kind[..] {
+                    // The findings about the ignored peers already cover this.
                     ["history"] if !peers.is_empty() => continue,
                     // Release 0.1.2 reports only the number.
                     ["history"] => {
@@ -54,6 +57,7 @@ impl Report {
         }
     }
 
+    /// Reports a peer with another lineage: as critical while it runs, and only as a note if it has stopped and is no member.
     fn add_ignored(&mut self, id: u64, peer: &Ignored<'_>, members: &[Examined]) {
         self.foreign_peers.insert(id);
         let listed = members.iter().find(|m| m.member.id == id);

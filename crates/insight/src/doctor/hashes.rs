@@ -1,22 +1,22 @@
 //! The comparison of `HashKV`. Quorate members compare their states continuously, but not with etcd members.
 
+use std::collections::BTreeSet;
+
 use quorate_proto::etcdserverpb::HashKvResponse;
 
 use super::{Examined, Report};
+use crate::Metrics;
 
 impl Report {
     /// Notes that the data of a cluster with both kinds of members was not compared.
     pub fn note_uncompared_members(&mut self, members: &[Examined]) {
-        let is_quorate = |m: &Examined| {
-            Some(
-                m.metrics
-                    .as_ref()?
-                    .value("quorate_backend_damaged_values")
-                    .is_some(),
-            )
-        };
-        let has = |kind| members.iter().any(|m| is_quorate(m) == Some(kind));
-        if has(true) && has(false) {
+        let all_metrics = || members.iter().filter_map(|m| m.metrics.as_ref());
+        // Only Quorate has this metric.
+        let is_quorate =
+            |metrics: &Metrics| metrics.value("quorate_backend_damaged_values").is_some();
+        let has_quorate = all_metrics().any(is_quorate);
+        let has_etcd = !all_metrics().all(is_quorate);
+        if has_quorate && has_etcd {
             let note = "Data on the etcd members was not compared. Run doctor with --hashkv before you replace one.";
             self.notes.push(note.to_owned());
         }
@@ -46,10 +46,10 @@ impl Report {
                 "retry with its URL in --endpoints and a longer --command-timeout",
             );
         }
-        if hashes
-            .windows(2)
-            .any(|pair| pair[0].1.compact_revision != pair[1].1.compact_revision)
-        {
+        let compact_revisions =
+            BTreeSet::from_iter(hashes.iter().map(|(_, hash)| hash.compact_revision));
+        let distinct_hashes = BTreeSet::from_iter(hashes.iter().map(|(_, hash)| hash.hash));
+        if compact_revisions.len() > 1 {
             let problem =
                 "HashKV was not compared, because the members report different compact revisions";
             self.add(
@@ -58,10 +58,7 @@ impl Report {
                 problem.to_owned(),
                 "retry after the next write",
             );
-        } else if hashes
-            .windows(2)
-            .any(|pair| pair[0].1.hash != pair[1].1.hash)
-        {
+        } else if distinct_hashes.len() > 1 {
             let each = Vec::from_iter(
                 hashes
                     .iter()

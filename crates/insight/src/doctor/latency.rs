@@ -35,16 +35,18 @@ impl Report {
         }
     }
 
+    /// Warns if more than 1 % of a member's WAL syncs or peer round trips were slow.
     pub(super) fn check_latencies(&mut self, examined: &Examined, metrics: &Metrics) {
-        let (before, time) = match &examined.earlier_metrics {
+        let (before, period) = match &examined.earlier_metrics {
             Some(earlier) => (earlier, "in the last few minutes"),
             None => (&Metrics::default(), "since startup"),
         };
-        for (histogram, bound, check, what) in LATENCIES {
-            let (all, slow) = metrics.count_above(before, histogram, bound);
-            if slow >= SLOW_MIN && slow > 0.01 * all {
-                let ms = bound * 1e3;
-                let problem = format!("{slow} of {all} {what} {time} took over {ms:.0} ms");
+        for (histogram, bound_s, check, operations) in LATENCIES {
+            let (total, slow) = metrics.count_above(before, histogram, bound_s);
+            if slow >= SLOW_MIN && slow > 0.01 * total {
+                let ms = bound_s * 1e3;
+                let problem =
+                    format!("{slow} of {total} {operations} {period} took over {ms:.0} ms");
                 let remedy = format!("check whether the {check} is still slow");
                 self.add(check, Some(examined), problem, &remedy).run("top");
             }

@@ -10,13 +10,9 @@ const PREFIXES_MAX: usize = 5;
 impl Examined {
     /// Returns the digest of its rules and the mode of its guard; `None` for a member that knows no limits.
     fn limit_settings(&self) -> Option<(&str, &str)> {
-        match self
-            .metrics
-            .as_ref()?
-            .series("quorate_limits_info")
-            .next()?
-            .0[..]
-        {
+        let metrics = self.metrics.as_ref()?;
+        let (labels, _) = metrics.series("quorate_limits_info").next()?;
+        match labels[..] {
             [guard, rules] => Some((rules, guard)),
             _ => None,
         }
@@ -24,34 +20,37 @@ impl Examined {
 }
 
 impl Report {
+    /// Reports prefixes that are at a limit, limit files that cannot be loaded, and limits that differ between members.
     pub(super) fn check_limits(&mut self, members: &[Examined]) {
-        let mut named = BTreeSet::new();
-        let rows = members.iter().flat_map(|examined| &examined.limits);
-        for row in rows
-            .filter(|row| named.insert(&row.prefix))
-            .take(PREFIXES_MAX)
-        {
-            let remedy = match (row.rule == GUARD_RULE, row.is_enforced) {
-                (true, true) => {
-                    "stop the client that writes to this prefix; then delete unneeded keys in batches, compacting after each (this discards history)"
-                }
-                (true, false) => {
-                    "stop the client that writes to this prefix (--quota-guard=enforce would block it automatically)"
-                }
-                (false, _) => "check the prefix for keys or history that you no longer need",
+        let mut reported_prefixes = BTreeSet::new();
+        for row in members.iter().flat_map(|examined| &examined.limits) {
+            if reported_prefixes.len() == PREFIXES_MAX {
+                break;
+            }
+            if !reported_prefixes.insert(&row.prefix) {
+                continue;
+            }
+            let remedy = if row.rule != GUARD_RULE {
+                "check the prefix for keys or history that you no longer need"
+            } else if row.is_enforced {
+                "stop the client that writes to this prefix; then delete unneeded keys in batches, compacting after each (this discards history)"
+            } else {
+                "stop the client that writes to this prefix (--quota-guard=enforce would block it automatically)"
             };
             self.add("limit", None, row.problem(), remedy).run("du");
         }
-        let has_names = members.iter().any(|examined| !examined.limits.is_empty());
-        let mut rules = BTreeSet::new();
-        for (examined, metrics) in members
-            .iter()
-            .filter_map(|examined| Some((examined, examined.metrics.as_ref()?)))
-        {
-            let reached = metrics
-                .series("quorate_limit_reached_prefixes")
-                .filter(|(_, count)| *count > 0.0);
-            rules.extend(reached.filter_map(|(labels, _)| labels.last().copied()));
+        let mut reached_rules = BTreeSet::new();
+        for examined in members {
+            let Some(metrics) = &examined.metrics else {
+                continue;
+            };
+            for (labels, count) in metrics.series("quorate_limit_reached_prefixes") {
+                if count > 0.0
+                    && let Some(&rule) = labels.last()
+                {
+                    reached_rules.insert(rule);
+                }
+            }
             if metrics.value("quorate_limits_file_failing") > Some(0.0) {
                 let problem =
                     "could not load --limits-file and is still using the previous rules".to_owned();
@@ -63,44 +62,41 @@ impl Report {
                 );
             }
         }
-        // Only root is told the prefixes.
-        for rule in rules.into_iter().filter(|_| !has_names).take(PREFIXES_MAX) {
-            let problem = format!("a prefix is at its limit ({rule})");
-            self.add(
-                "limit",
-                None,
-                problem,
-                "find the prefix (requires the root role)",
-            )
-            .run("du");
+        // Only root gets the prefixes. For other users, the metrics at least name the rules.
+        if reported_prefixes.is_empty() {
+            for rule in reached_rules.into_iter().take(PREFIXES_MAX) {
+                let problem = format!("a prefix is at its limit ({rule})");
+                let remedy = "find the prefix (requires the root role)";
+                self.add("limit", None, problem, remedy).run("du");
+            }
         }
         self.check_limit_settings(members);
     }
 
+    /// Finds members whose rules or guard mode differ, and members that cannot enforce the limits of the others.
     fn check_limit_settings(&mut self, members: &[Examined]) {
-        let mut settings = BTreeMap::<_, Vec<String>>::new();
-        for examined in members
-            .iter()
-            .filter(|examined| examined.status.is_ok() && examined.metrics.is_some())
-        {
-            settings
-                .entry(examined.limit_settings())
-                .or_default()
-                .push(examined.label());
-        }
-        let unable = settings.remove(&None);
-        if settings.len() > 1 {
-            let describe = |(settings, labels): (&Option<(&str, &str)>, &Vec<String>)| {
-                settings.map(|(rules, guard)| {
-                    format!(
-                        "rules {rules} and --quota-guard={guard} on {}",
-                        labels.join(", ")
-                    )
-                })
+        let mut labels_by_settings = BTreeMap::<_, Vec<String>>::new();
+        let mut labels_without_limits = Vec::new();
+        for examined in members {
+            if examined.status.is_err() || examined.metrics.is_none() {
+                continue;
+            }
+            let labels = match examined.limit_settings() {
+                Some(settings) => labels_by_settings.entry(settings).or_default(),
+                None => &mut labels_without_limits,
             };
+            labels.push(examined.label());
+        }
+        if labels_by_settings.len() > 1 {
+            let descriptions = labels_by_settings.iter().map(|((rules, guard), labels)| {
+                format!(
+                    "rules {rules} and --quota-guard={guard} on {}",
+                    labels.join(", ")
+                )
+            });
             let problem = format!(
                 "the limits differ: {}",
-                Vec::from_iter(settings.iter().filter_map(describe)).join("; ")
+                Vec::from_iter(descriptions).join("; ")
             );
             self.add(
                 "limit",
@@ -109,14 +105,13 @@ impl Report {
                 "set the same --limits-file and --quota-guard on all members",
             );
         }
-        let has_limits = settings
+        let has_limits = labels_by_settings
             .keys()
-            .flatten()
             .any(|(rules, guard)| *rules != "none" || *guard == "enforce");
-        if let Some(labels) = unable.filter(|_| has_limits) {
+        if has_limits && !labels_without_limits.is_empty() {
             let problem = format!(
                 "limits are not enforced by members that run etcd or an earlier release: {}",
-                labels.join(", ")
+                labels_without_limits.join(", ")
             );
             self.add(
                 "limit",

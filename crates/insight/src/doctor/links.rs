@@ -5,8 +5,11 @@ use super::{Examined, Report};
 const REMEDY: &str = "check the network between their peer URLs in both directions";
 
 impl Report {
-    /// Returns false if a member fails reads, or if it is not connected to its leader and the cause may lie with itself. A member
-    /// names a leader for as long as it hears it, even if its own messages do not arrive.
+    /// Checks the link between a member and its leader. Returns false if the member fails reads, or if the link is down
+    /// and the cause may lie with this member.
+    ///
+    /// The status alone does not show this: a member names a leader for as long as it hears from it, even if its own
+    /// messages do not arrive.
     pub(super) fn check_link_to_leader(
         &mut self,
         examined: &Examined,
@@ -18,14 +21,23 @@ impl Report {
         }
         let leader_id = examined.status.as_ref().map_or(0, |status| status.leader);
         let leader = members.iter().find(|other| other.member.id == leader_id);
-        let ends = leader.iter().flat_map(|l| [(examined, *l), (*l, examined)]);
-        let reporters = Vec::from_iter(ends.filter(|(one, other)| misses(one, other)));
-        // etcd may report a link as down long after it works again.
-        let is_cut = |(one, _): &(&Examined, _)| {
-            examined.fails_reads || one.release.is_some() && !examined.was_read
-        };
+        // Each pair is a member that reports the link as down, and the peer that it misses.
+        let mut outages = Vec::new();
+        if let Some(leader) = leader {
+            for (reporter, peer) in [(examined, leader), (leader, examined)] {
+                if misses(reporter, peer) {
+                    outages.push((reporter, peer));
+                }
+            }
+        }
+        // etcd may report a link as down long after it works again. So a report needs a failed read as proof, unless it
+        // comes from a Quorate member and no read was tried.
+        let is_disconnected = outages.iter().any(|(reporter, _)| {
+            let is_quorate = reporter.release.is_some();
+            examined.fails_reads || (is_quorate && !examined.was_read)
+        });
         let label = examined.label();
-        if reporters.iter().any(is_cut) {
+        if is_disconnected {
             let problem = format!(
                 "{label} is disconnected from the leader. Its clients get errors or stale data."
             );
@@ -36,7 +48,7 @@ impl Report {
             let remedy = "check that this member can reach the leader's peer URL";
             self.add("quorum", Some(examined), problem, remedy)
                 .critical();
-        } else if let Some((dialer, missed)) = reporters.last() {
+        } else if let Some((dialer, missed)) = outages.last() {
             // If both ends report it, the leader's report is the last one.
             let urls = missed.member.peer_ur_ls.join(",");
             let problem = format!("unreachable from {} at {urls}", dialer.label());
@@ -47,26 +59,26 @@ impl Report {
             self.add("link", Some(missed), problem, &remedy);
             return examined.was_read && missed.member.id == leader_id;
         }
-        !examined.fails_reads && reporters.is_empty()
+        !examined.fails_reads && outages.is_empty()
     }
 
     /// Finds followers that both hear the leader, and not each other. Neither could replace it.
     pub(super) fn check_links_of_followers(&mut self, members: &[Examined]) {
-        let follows = |m: &&Examined| {
-            m.status
-                .as_ref()
-                .is_ok_and(|s| ![0, m.member.id].contains(&s.leader))
+        let is_follower = |examined: &&Examined| match &examined.status {
+            Ok(status) => status.leader != 0 && status.leader != examined.member.id,
+            Err(_) => false,
         };
-        let followers = Vec::from_iter(members.iter().filter(follows));
+        let followers = Vec::from_iter(members.iter().filter(is_follower));
         for (at, one) in followers.iter().enumerate() {
-            for other in followers[at + 1..]
-                .iter()
-                .filter(|other| misses(one, other) || misses(other, one))
-            {
+            for other in &followers[at + 1..] {
+                if !misses(one, other) && !misses(other, one) {
+                    continue;
+                }
                 let problem = format!("not connected to {}", other.label());
                 self.add("link", Some(one), problem, REMEDY);
-                let are_voters = !one.member.is_learner && !other.member.is_learner;
-                self.unlinked_voters += usize::from(are_voters);
+                if !one.member.is_learner && !other.member.is_learner {
+                    self.unlinked_voters += 1;
+                }
             }
         }
     }

@@ -25,6 +25,7 @@ impl Examined {
 }
 
 impl Report {
+    /// Checks the state, the passwords, the quota and the hash comparisons of a shadow. Does nothing for other members.
     pub(super) fn check_shadow(&mut self, examined: &Examined, metrics: &Metrics, now_s: f64) {
         let Some(state) = examined.shadow_state() else {
             return;
@@ -62,20 +63,18 @@ impl Report {
                 value("quorate_shadow_comparisons_total")
             ),
         };
-        match value("quorate_shadow_comparison_overdue") > 0.0 && state == "following" {
-            true => self
-                .add(
-                    "shadow",
-                    who,
-                    format!("a comparison is overdue: the {compared}"),
-                    "check that --shadow-of includes a follower of the source cluster",
-                )
-                .run(STATUS),
-            false => self.notes.push(format!("The {compared}.")),
+        let is_overdue = value("quorate_shadow_comparison_overdue") > 0.0;
+        if is_overdue && state == "following" {
+            let problem = format!("a comparison is overdue: the {compared}");
+            let remedy = "check that --shadow-of includes a follower of the source cluster";
+            self.add("shadow", who, problem, remedy).run(STATUS);
+        } else {
+            self.notes.push(format!("The {compared}."));
         }
         self.notes.push(SHADOW_PROVES.to_owned());
     }
 
+    /// Records the sentence that describes the shadow, and adds a critical finding unless it keeps up with its source.
     fn check_shadow_state(&mut self, examined: &Examined, metrics: &Metrics, state: &str) {
         let value = |name| metrics.value(name).unwrap_or(0.0);
         let lag_s = value("quorate_shadow_lag_seconds");

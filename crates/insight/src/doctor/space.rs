@@ -8,7 +8,7 @@ use crate::Metrics;
 const FREE_BYTES_MIN: u64 = 512 << 20;
 
 impl Report {
-    /// Finds a disk that is nearly full, or that will soon have no room for a second database.
+    /// Finds a disk that is nearly full, or that has no free space for a second copy of the database.
     pub(super) fn check_space(&mut self, examined: &Examined, metrics: &Metrics) {
         let of_dir = |name, dir| {
             let mut series = metrics.series(name);
@@ -16,45 +16,47 @@ impl Report {
                 .find(|(labels, _)| labels.concat() == dir)
                 .map(|(_, value)| bytes(value))
         };
-        let [data, wal] =
-            ["data", "wal"].map(|dir| of_dir("quorate_disk_free_bytes", dir).unwrap_or(u64::MAX));
-        let only = |free| format!("only {} of disk space is free", humanized(free));
-        // Members of earlier releases do not report these sizes.
-        let file = metrics.value("quorate_backend_file_bytes").map(bytes);
-        let sizes = file.zip(of_dir("quorate_disk_size_bytes", "data"));
-        let is_wal_worse = wal < FREE_BYTES_MIN.min(data / 2);
-        let Some((file, disk)) =
-            sizes.filter(|(file, _)| data < FREE_BYTES_MIN.max(*file) && !is_wal_worse)
-        else {
-            if data.min(wal) < FREE_BYTES_MIN {
-                self.add(
-                    "space",
-                    Some(examined),
-                    only(data.min(wal)),
-                    "free up disk space",
-                );
-            }
+        let data_free = of_dir("quorate_disk_free_bytes", "data").unwrap_or(u64::MAX);
+        let wal_free = of_dir("quorate_disk_free_bytes", "wal").unwrap_or(u64::MAX);
+        let only_free = |free| format!("only {} of disk space is free", humanized(free));
+        let is_wal_worse = wal_free < FREE_BYTES_MIN.min(data_free / 2);
+        // Members of earlier releases do not report these two sizes, and only get the general warning below.
+        if let Some(file_size) = metrics.value("quorate_backend_file_bytes").map(bytes)
+            && let Some(volume_size) = of_dir("quorate_disk_size_bytes", "data")
+            && data_free < FREE_BYTES_MIN.max(file_size)
+            && !is_wal_worse
+        {
+            let in_use = examined
+                .status
+                .as_ref()
+                .map_or(0, |status| status.db_size_in_use.unsigned_abs());
+            let problem = format!(
+                "{}; the database file takes {} of the {} volume, and holds {} of data",
+                only_free(data_free),
+                humanized(file_size),
+                humanized(volume_size),
+                humanized(in_use)
+            );
+            let volume_used = volume_size.saturating_sub(data_free);
+            let remedy = if file_size < volume_used / 2 {
+                "free up disk space, or enlarge the volume"
+            } else if file_size / 2 > in_use {
+                "enlarge the volume, or stop the member and run: quoratectl defrag --data-dir DIR"
+            } else {
+                "enlarge the volume, or delete keys and compact"
+            };
+            self.add("space", Some(examined), problem, remedy);
             return;
-        };
-        let in_use = examined
-            .status
-            .as_ref()
-            .map_or(0, |status| status.db_size_in_use.unsigned_abs());
-        let problem = format!(
-            "{}; the database file takes {} of the {} volume, and holds {} of data",
-            only(data),
-            humanized(file),
-            humanized(disk),
-            humanized(in_use)
-        );
-        let remedy = if file < disk.saturating_sub(data) / 2 {
-            "free up disk space, or enlarge the volume"
-        } else if file / 2 > in_use {
-            "enlarge the volume, or stop the member and run: quoratectl defrag --data-dir DIR"
-        } else {
-            "enlarge the volume, or delete keys and compact"
-        };
-        self.add("space", Some(examined), problem, remedy);
+        }
+        let least_free = data_free.min(wal_free);
+        if least_free < FREE_BYTES_MIN {
+            self.add(
+                "space",
+                Some(examined),
+                only_free(least_free),
+                "free up disk space",
+            );
+        }
     }
 }
 

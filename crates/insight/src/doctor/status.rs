@@ -10,7 +10,8 @@ const LAG_ENTRIES_MAX: u64 = 5_000;
 const SEE_LOG: &str = "; see the member's log";
 
 impl Report {
-    /// Returns true if the member follows a leader and keeps up.
+    /// Reports the errors in a member's status, and its lag behind the cluster's commit index `committed`. Returns true
+    /// if the member follows a leader and keeps up.
     pub(super) fn check_status(&mut self, examined: &Examined, committed: u64) -> bool {
         let who = Some(examined);
         let status = match &examined.status {
@@ -56,7 +57,8 @@ impl Report {
         status.leader != 0 && lag <= LAG_ENTRIES_MAX && !is_behind && has_files
     }
 
-    /// Returns true if a member that has told nothing is connected to a cluster that works.
+    /// Reports a member whose status could not be fetched because of `error`. Returns true if it still counts as healthy,
+    /// because it is connected to a cluster that has a quorum.
     fn check_unseen(&mut self, examined: &Examined, error: &str) -> bool {
         let who = Some(examined);
         let has_quorum = self.has_quorum == Some(true);
@@ -90,9 +92,10 @@ impl Report {
         }
         // Only a cluster that works without it shows that the fault is with this member.
         let replacement = self.replacement(examined);
-        let remedy = match !replacement.is_empty() {
-            true => format!("check that it is running{replacement}"),
-            false => "check that it is running and reachable from this machine".to_owned(),
+        let remedy = if replacement.is_empty() {
+            "check that it is running and reachable from this machine".to_owned()
+        } else {
+            format!("check that it is running{replacement}")
         };
         self.add("member", who, format!("unreachable: {error}"), &remedy);
         false

@@ -34,30 +34,29 @@ impl Report {
     /// Returns the first critical finding, or says that clients are served.
     #[must_use]
     pub fn verdict(&self) -> Verdict {
-        match self
-            .findings
-            .iter()
-            .find(|finding| finding.severity == Severity::Critical)
-        {
-            Some(finding) => Verdict {
+        let mut findings = self.findings.iter();
+        if let Some(finding) = findings.find(|finding| finding.severity == Severity::Critical) {
+            return Verdict {
                 severity: Severity::Critical,
                 text: finding.problem.clone(),
                 remedy: finding.remedy.clone(),
                 command: finding.command.clone(),
-            },
-            None => Verdict {
-                severity: if self.findings.is_empty() {
-                    Severity::Ok
-                } else {
-                    Severity::Warning
-                },
-                text: self
-                    .shadow
-                    .clone()
-                    .unwrap_or_else(|| "The cluster is serving requests.".to_owned()),
-                remedy: String::new(),
-                command: None,
-            },
+            };
+        }
+        let severity = if self.findings.is_empty() {
+            Severity::Ok
+        } else {
+            Severity::Warning
+        };
+        let text = self
+            .shadow
+            .as_deref()
+            .unwrap_or("The cluster is serving requests.");
+        Verdict {
+            severity,
+            text: text.to_owned(),
+            remedy: String::new(),
+            command: None,
         }
     }
 
@@ -82,17 +81,7 @@ impl Report {
     /// Finds out whether the cluster has a quorum, and adds the critical findings, the gravest first.
     pub(super) fn check_service(&mut self, members: &[Examined], now_s: f64) {
         self.check_files(members);
-        let leaderless = Vec::from_iter(members.iter().filter(|m| m.has_leader() == Some(false)));
-        let voters = || members.iter().filter(|m| !m.member.is_learner);
-        let may_have_leader = voters()
-            .filter(|m| m.has_leader() != Some(false) && !m.is_refusing)
-            .count();
-        self.has_quorum = match members.iter().any(|m| m.has_leader() == Some(true)) {
-            true => Some(true),
-            false => {
-                (!leaderless.is_empty() && may_have_leader <= voters().count() / 2).then_some(false)
-            }
-        };
+        self.has_quorum = has_quorum(members);
         if self.has_quorum == Some(false) {
             let problem = "Reads and writes fail: the cluster has no leader.".to_owned();
             let remedy = "check that a majority of the members are running and can reach each other's peer URLs; if they are permanently \
@@ -100,10 +89,14 @@ impl Report {
             self.add("quorum", None, problem, remedy).critical();
         }
         self.check_alarms(members);
-        for examined in leaderless.into_iter().filter(|_| members.len() > 1) {
+        if members.len() <= 1 {
+            return;
+        }
+        for examined in members.iter().filter(|m| m.has_leader() == Some(false)) {
             let label = examined.label();
             let data = examined.end_of_data(now_s);
             let (check, problem, remedy) = match self.has_quorum {
+                // The finding about the whole cluster covers each member.
                 Some(false) => break,
                 Some(true) => (
                     "link",
@@ -124,6 +117,7 @@ impl Report {
         }
     }
 
+    /// Adds a critical finding if a member reports the alarm CORRUPT, and one for NOSPACE.
     fn check_alarms(&mut self, members: &[Examined]) {
         let statuses = || members.iter().filter_map(|m| m.status.as_ref().ok());
         let has_alarm = |kind: StatusError| statuses().any(|status| kind.is_in(status));
@@ -161,7 +155,26 @@ impl Report {
     }
 }
 
+/// Returns whether the cluster has a quorum, or `None` if too few members have responded to tell.
+fn has_quorum(members: &[Examined]) -> Option<bool> {
+    if members.iter().any(|m| m.has_leader() == Some(true)) {
+        return Some(true);
+    }
+    let is_any_leaderless = members.iter().any(|m| m.has_leader() == Some(false));
+    let voters = || members.iter().filter(|m| !m.member.is_learner);
+    // A voter that has not responded may still have a leader, unless its port is closed.
+    let may_have_leader = voters()
+        .filter(|m| m.has_leader() != Some(false) && !m.is_refusing)
+        .count();
+    let is_quorum_possible = may_have_leader > voters().count() / 2;
+    if is_any_leaderless && !is_quorum_possible {
+        return Some(false);
+    }
+    None
+}
+
 impl Examined {
+    /// Returns a sentence with the member's revision, and its age if that is known.
     fn end_of_data(&self, now_s: f64) -> String {
         let header = self.status.as_ref().ok().and_then(|status| status.header);
         let written = self.newest_unix_ms.map_or_else(String::new, |ms| {

@@ -34,15 +34,21 @@ impl Turns {
         let mut turns = self.0.lock();
         match &mut turns.periods[0] {
             Some((start, longest)) if ended < *start + PERIOD => *longest = took.max(*longest),
+            // This turn begins a new period, and the newest one becomes the previous one.
             _ => turns.periods = [Some((ended, took)), turns.periods[0]],
         }
-        turns.long_count += u64::from(took > LONG_TURN);
-        let is_news = |(at, logged)| ended >= at + LOG_INTERVAL || took >= logged * 2;
-        let is_logged = took > LONG_TURN && turns.logged.is_none_or(is_news);
-        if is_logged {
-            turns.logged = Some((ended, took));
+        if took <= LONG_TURN {
+            return false;
         }
-        is_logged
+        turns.long_count += 1;
+        if let Some((logged_at, logged_took)) = turns.logged
+            && ended < logged_at + LOG_INTERVAL
+            && took < logged_took * 2
+        {
+            return false;
+        }
+        turns.logged = Some((ended, took));
+        true
     }
 
     /// Returns the longest turn of the last one to two minutes, or zero if all were shorter than a millisecond.

@@ -69,9 +69,13 @@ impl Sampler {
     pub fn weigh(&mut self, now: Instant) -> Option<u32> {
         self.calls += 1;
         let elapsed = now.saturating_duration_since(self.since);
-        if elapsed >= Self::PERIOD || self.calls / 2 >= Self::SAMPLES * self.weight {
-            let wanted = u128::from(Self::SAMPLES) * elapsed.as_micros().max(1_000);
-            let weight = (u128::from(self.calls) * Self::PERIOD.as_micros()).div_ceil(wanted);
+        // The weight is adjusted after each period, or sooner if there are already twice as many samples as wanted.
+        let has_too_many = self.calls / 2 >= Self::SAMPLES * self.weight;
+        if elapsed >= Self::PERIOD || has_too_many {
+            // The new weight is the number of calls in a period at the current rate, divided by `SAMPLES`.
+            let elapsed_us = elapsed.as_micros().max(1_000);
+            let weight = (u128::from(self.calls) * Self::PERIOD.as_micros())
+                .div_ceil(u128::from(Self::SAMPLES) * elapsed_us);
             self.weight = u32::try_from(weight).unwrap_or(u32::MAX).clamp(1, 10_000);
             self.calls = 0;
             self.since = now;
@@ -83,26 +87,35 @@ impl Sampler {
 
     /// Keeps the largest shares of a call, and a random sample of the others that stands for all of them.
     pub fn thin_out<'a>(&mut self, unix_ms: u64, mut shares: Vec<Share<'a>>) -> Vec<Share<'a>> {
-        if self.ranges.0 != unix_ms / 1_000 {
-            self.ranges = (unix_ms / 1_000, 0);
+        let (second, kept_in_second) = &mut self.ranges;
+        if *second != unix_ms / 1_000 {
+            *second = unix_ms / 1_000;
+            *kept_in_second = 0;
         }
-        let has_room = self.ranges.1 < RANGES_PER_SECOND;
-        let exact = if has_room { RANGES_MAX } else { 1 };
-        self.ranges.1 += shares.len().min(2 * exact);
-        if shares.len() <= 2 * exact {
+        // The sample has as many shares as are counted exactly.
+        let exact_count = if *kept_in_second < RANGES_PER_SECOND {
+            RANGES_MAX
+        } else {
+            1
+        };
+        let kept_count = 2 * exact_count;
+        *kept_in_second += shares.len().min(kept_count);
+        if shares.len() <= kept_count {
             return shares;
         }
         // A key that is read weighs as much as 100 bytes.
         let size = |share: &Share<'_>| share.counts.bytes + 100.0 * share.counts.scanned;
-        shares.select_nth_unstable_by(exact, |a, b| size(b).total_cmp(&size(a)));
-        let others = &mut shares[exact..];
-        let factor = count(others.len()) / count(exact);
-        for at in 0..exact {
-            others.swap(at, at + self.random.index(others.len() - at));
-            let own = std::mem::take(&mut others[at].counts);
-            others[at].counts.add(&own, factor);
+        shares.select_nth_unstable_by(exact_count, |a, b| size(b).total_cmp(&size(a)));
+        let others = &mut shares[exact_count..];
+        let factor = count(others.len()) / count(exact_count);
+        // A partial Fisher-Yates shuffle moves the sample to the front. Its counts are scaled up to stand for all others.
+        for at in 0..exact_count {
+            let chosen = at + self.random.index(others.len() - at);
+            others.swap(at, chosen);
+            let unscaled = std::mem::take(&mut others[at].counts);
+            others[at].counts.add(&unscaled, factor);
         }
-        shares.truncate(2 * exact);
+        shares.truncate(kept_count);
         shares
     }
 }

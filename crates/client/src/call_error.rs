@@ -86,10 +86,11 @@ pub(crate) fn is_unsent(status: &Status) -> bool {
         error.is_remote()
             && (error.is_go_away() || error.reason() == Some(h2::Reason::REFUSED_STREAM))
     };
-    iter::successors(status.source(), |&error| error.source()).any(|error| {
-        error.is::<ConnectError>()
-            || error.downcast_ref().is_some_and(hyper::Error::is_canceled)
-            || error.downcast_ref().is_some_and(is_refused)
+    let mut causes = iter::successors(status.source(), |&error| error.source());
+    causes.any(|cause| {
+        cause.is::<ConnectError>()
+            || cause.downcast_ref().is_some_and(hyper::Error::is_canceled)
+            || cause.downcast_ref().is_some_and(is_refused)
     })
 }
 

@@ -118,7 +118,8 @@ pub(crate) async fn open(
     .await?;
     let (report, first_read) = oneshot::channel();
     let uses_tls = tls.is_some();
-    let builder = builder(&endpoint, settings, tls.is_some());
+    let builder = builder(&endpoint, settings, uses_tls);
+    // The socket owns `alive`, so the weak reference shows whether tonic has dropped it.
     let alive = Arc::new(());
     let weak = Arc::downgrade(&alive);
     let progress = Progress::default();
@@ -137,21 +138,23 @@ pub(crate) async fn open(
         dial_timeout: settings.dial_timeout,
     };
     let connected = builder.connect_with_connector(connector).await;
-    let reason = match (tokio::time::timeout(timeout, first_read).await, connected) {
-        (Ok(Ok(Ok(()))), Ok(channel)) => {
+    let Ok(reported) = tokio::time::timeout(timeout, first_read).await else {
+        return Err(ConnectError::unreachable(
+            "error reading server preface: i/o timeout",
+        ));
+    };
+    // Without a report, the socket was dropped before its first read.
+    let preface = reported.unwrap_or_else(|_| Err("EOF".to_owned()));
+    let reason = match (preface, connected) {
+        (Ok(()), Ok(channel)) => {
             return Ok(Opened {
                 channel,
                 progress,
                 socket: weak,
             });
         }
-        (Ok(Ok(Err(reason))), _) => reason,
-        (Ok(_), _) => "EOF".to_owned(),
-        (Err(_), _) => {
-            return Err(ConnectError::unreachable(
-                "error reading server preface: i/o timeout",
-            ));
-        }
+        (Ok(()), Err(_)) => "EOF".to_owned(),
+        (Err(reason), _) => reason,
     };
     let hint = if uses_tls {
         ""
@@ -274,14 +277,16 @@ impl AsyncRead for Observed {
         let result = ready!(Pin::new(&mut self.socket).poll_read(cx, buffer));
         self.progress.add(buffer.filled().len() - before);
         if let Some(report) = self.report.take() {
-            // The receiver is gone if the caller has given up.
-            let _ = report.send(match (&result, buffer.filled().get(before)) {
+            let first_byte = buffer.filled().get(before);
+            let preface = match (&result, first_byte) {
                 (Err(error), _) => Err(go_error_text(error)),
                 (Ok(()), None) => Err("EOF".to_owned()),
                 // The first frame has the settings. It is shorter than 64 KiB, so the first byte of its length is zero.
                 (Ok(()), Some(0)) => Ok(()),
                 (Ok(()), Some(_)) => Err("the response is not HTTP/2".to_owned()),
-            });
+            };
+            // The receiver is gone if the caller has given up.
+            let _ = report.send(preface);
         }
         Poll::Ready(result)
     }

@@ -127,8 +127,13 @@ impl Client {
                 Err(error) => error,
             };
             attempt += 1;
-            if !self.retry_elsewhere(method, attempt, &error, retry) {
-                let is_stale = matches!(&error, CallError::Status(status) if self.is_stale_token(status.message()));
+            let may_retry = self.retry_elsewhere(method, attempt, &error, retry);
+            if !may_retry {
+                // A stale token is the one other error that a retry can fix, after a new login.
+                let is_stale = match &error {
+                    CallError::Status(status) => self.is_stale_token(status.message()),
+                    _ => false,
+                };
                 if !is_stale || attempt >= ATTEMPTS_MAX {
                     return Err(error);
                 }
@@ -248,6 +253,7 @@ impl Client {
         response.map(Response::into_inner)
     }
 
+    /// Sends a unary call once, on the current connection or a new one.
     async fn call_once(
         &self,
         method: &str,
@@ -363,11 +369,12 @@ impl Client {
     /// the message of a status, or the reason for which a watch was canceled.
     #[doc(hidden)]
     pub fn is_stale_token(&self, reason: &str) -> bool {
-        let has_password = matches!(&self.settings.credentials, Some(Credentials::Password { name, password }) if !name.is_empty() && !password.is_empty());
-        has_password
-            && [INVALID_TOKEN, OLD_REVISION, USER_EMPTY]
-                .iter()
-                .any(|stale| reason.ends_with(stale))
+        let Some(Credentials::Password { name, password }) = &self.settings.credentials else {
+            return false;
+        };
+        let can_log_in = !name.is_empty() && !password.is_empty();
+        let stale_messages = [INVALID_TOKEN, OLD_REVISION, USER_EMPTY];
+        can_log_in && stale_messages.iter().any(|stale| reason.ends_with(stale))
     }
 
     /// Handles a call that has failed `failures` times. Returns true if it may be sent again, which is then on the next endpoint.
@@ -388,8 +395,8 @@ impl Client {
         if is_unanswered {
             self.drop_channel();
         }
-        failures < ATTEMPTS_MAX
-            && (is_unsent || (is_unanswered && retry == RetryPolicy::Repeatable))
+        let is_safe_to_resend = is_unsent || (is_unanswered && retry == RetryPolicy::Repeatable);
+        is_safe_to_resend && failures < ATTEMPTS_MAX
     }
 
     /// Logs a failed attempt of a call through the settings' `warn` function, in the words of etcd's client.

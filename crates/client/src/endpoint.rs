@@ -31,6 +31,7 @@ enum TlsUse {
 }
 
 impl Endpoint {
+    /// Parses an endpoint in one of the forms that the crate's documentation lists.
     pub(crate) fn parse(text: &str) -> Self {
         let text = text.trim();
         for (scheme, tls) in [("unix:", TlsUse::IfConfigured), ("unixs:", TlsUse::Always)] {
@@ -88,10 +89,15 @@ impl Endpoint {
 
     /// Returns the name that the certificate of the server must have.
     pub(crate) fn host(&self) -> &str {
-        match split_host_port(self.name()).map_or(self.name(), |(host, _)| host) {
-            "" => "localhost",
-            host if host.contains(':') => host.split_once('%').map_or(host, |(ip, _zone)| ip),
-            host => host.strip_suffix('.').unwrap_or(host),
+        let name = self.name();
+        let host = split_host_port(name).map_or(name, |(host, _port)| host);
+        if host.is_empty() {
+            "localhost"
+        } else if host.contains(':') {
+            // A certificate has an IPv6 address without its zone.
+            host.split_once('%').map_or(host, |(ip, _zone)| ip)
+        } else {
+            host.strip_suffix('.').unwrap_or(host)
         }
     }
 

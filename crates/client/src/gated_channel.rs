@@ -60,13 +60,16 @@ pub(crate) struct GatedBody {
 }
 
 impl GatedBody {
-    /// Looks for the length of the first message in the next data. Returns the gate's future once it is known.
+    /// Looks for the length of the first message in the next data. Once it is known, calls the gate, and returns the
+    /// future that reading must wait for, if any.
     fn wait_for(&mut self, data: &Bytes) -> Option<BoxFuture<()>> {
+        // After its only call, the gate is gone.
         self.gate.as_ref()?;
         let missing = PREFIX_BYTES - self.prefix.len();
         self.prefix.extend(data.iter().take(missing));
-        let len = <[u8; 4]>::try_from(self.prefix.get(1..)?).ok()?;
-        self.gate.take()?(u32::from_be_bytes(len) as usize)
+        let [_flag, len @ ..] = <[u8; PREFIX_BYTES]>::try_from(&self.prefix[..]).ok()?;
+        let gate = self.gate.take()?;
+        gate(u32::from_be_bytes(len) as usize)
     }
 }
 

@@ -92,7 +92,7 @@ impl HttpResponse {
     /// Returns the value of a header field.
     pub fn header(&self, name: &str) -> Option<&str> {
         let mut fields = self.head.lines().filter_map(|line| line.split_once(':'));
-        let (_, value) = fields.find(|(own, _)| own.eq_ignore_ascii_case(name))?;
+        let (_, value) = fields.find(|(field, _)| field.eq_ignore_ascii_case(name))?;
         Some(value.trim())
     }
 

@@ -58,26 +58,28 @@ pub(crate) async fn open(
     }
 }
 
+/// Opens a plain socket. `limit` applies to the DNS lookup and to the connection separately.
 async fn dial(dialer: &Dialer, address: &Address, limit: Duration) -> io::Result<Box<dyn Socket>> {
-    let late = |_| io::Error::other("i/o timeout");
+    let timed_out = |_| io::Error::other("i/o timeout");
     match address {
         Address::Tcp(address) => {
             let (host, _) = split_host_port(address)
                 .ok_or_else(|| io::Error::other("missing port in address"))?;
-            // The next attempt joins this lookup. The limit only lets the caller report it.
-            let found = timeout(limit, dialer.resolve(address)).await;
-            let found =
-                found.map_err(|_| io::Error::other(format!("lookup {host}: i/o timeout")))??;
-            let socket = timeout(limit, quorate_net::connect(found, None)).await;
-            Ok(Box::new(socket.map_err(late)??))
+            // The lookup continues after a timeout, and the next attempt joins it. The limit only lets the caller report it.
+            let lookup = timeout(limit, dialer.resolve(address)).await;
+            let addresses =
+                lookup.map_err(|_| io::Error::other(format!("lookup {host}: i/o timeout")))??;
+            let socket = timeout(limit, quorate_net::connect(addresses, None)).await;
+            Ok(Box::new(socket.map_err(timed_out)??))
         }
         Address::Unix(path) => {
             // Go writes a socket in the abstract namespace of Linux with `@`, and tokio with a zero byte.
-            let path = path
-                .strip_prefix('@')
-                .map_or_else(|| path.clone(), |name| format!("\0{name}"));
+            let path = match path.strip_prefix('@') {
+                Some(name) => format!("\0{name}"),
+                None => path.clone(),
+            };
             let socket = timeout(limit, UnixStream::connect(path)).await;
-            Ok(Box::new(socket.map_err(late)??))
+            Ok(Box::new(socket.map_err(timed_out)??))
         }
     }
 }

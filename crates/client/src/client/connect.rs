@@ -43,11 +43,9 @@ impl Client {
             }
         };
         let dialed = with_deadline(deadline, dial).await;
-        let (at, channel) = dialed.map_err(|error| {
-            self.connect_error
-                .borrow()
-                .clone()
-                .map_or(error, CallError::NotConnected)
+        let (at, channel) = dialed.map_err(|error| match self.connect_error.borrow().clone() {
+            Some(cause) => CallError::NotConnected(cause),
+            None => error,
         })?;
         *self.connect_error.borrow_mut() = None;
         *self.channel.borrow_mut() = Some((at, channel.clone()));
@@ -59,39 +57,38 @@ impl Client {
     async fn dial(&self, waits_forever: bool) -> Option<(usize, Opened)> {
         let endpoints = &self.settings.endpoints;
         let first = *self.next.borrow();
-        let mut order = (0..endpoints.len()).map(|turn| (first + turn) % endpoints.len());
+        let timeout = if endpoints.len() == 1 {
+            ONLY_RESPONSE_TIMEOUT
+        } else {
+            FIRST_RESPONSE_TIMEOUT
+        };
+        let mut undialed = (0..endpoints.len()).map(|turn| (first + turn) % endpoints.len());
         let mut dials = JoinSet::new();
         loop {
-            match order.next() {
-                Some(at) => {
-                    let endpoint =
-                        Endpoint::parse(&endpoints[at]).following(&Endpoint::parse(&endpoints[0]));
-                    let timeout = if endpoints.len() == 1 {
-                        ONLY_RESPONSE_TIMEOUT
-                    } else {
-                        FIRST_RESPONSE_TIMEOUT
-                    };
-                    let settings = self.settings.clone();
-                    dials.spawn(async move {
-                        (
-                            at,
-                            channel::open(endpoint, &settings, timeout, Reconnect::Never).await,
-                        )
-                    });
-                }
-                None if dials.is_empty() => return None,
-                None => {}
+            if let Some(at) = undialed.next() {
+                let endpoint =
+                    Endpoint::parse(&endpoints[at]).following(&Endpoint::parse(&endpoints[0]));
+                let settings = self.settings.clone();
+                dials.spawn(async move {
+                    let opened =
+                        channel::open(endpoint, &settings, timeout, Reconnect::Never).await;
+                    (at, opened)
+                });
+            } else if dials.is_empty() {
+                return None;
             }
-            let ended = if order.len() == 0 {
+            // While endpoints remain, the next one is dialed after a short delay, or as soon as a dial fails.
+            let finished = if undialed.len() == 0 {
                 dials.join_next().await
             } else {
-                let turn = tokio::time::timeout(CONNECTION_ATTEMPT_DELAY, dials.join_next());
-                turn.await.unwrap_or_default()
+                let next = tokio::time::timeout(CONNECTION_ATTEMPT_DELAY, dials.join_next());
+                next.await.unwrap_or_default()
             };
-            match ended {
-                Some(Ok((at, Ok(channel)))) => return Some((at, channel)),
-                Some(Ok((_, Err(error)))) => self.record(error, waits_forever),
-                _ => {}
+            if let Some(Ok((at, opened))) = finished {
+                match opened {
+                    Ok(channel) => return Some((at, channel)),
+                    Err(error) => self.record(error, waits_forever),
+                }
             }
         }
     }
@@ -99,8 +96,8 @@ impl Client {
     /// Stores a connection error to report at the deadline. The first failed handshake is never replaced, since it says
     /// more than an endpoint that is down. It is also logged if the call has no deadline (`waits_forever`).
     fn record(&self, error: ConnectError, waits_forever: bool) {
-        let mut known = self.connect_error.borrow_mut();
-        if known.as_ref().is_some_and(ConnectError::is_handshake) {
+        let mut recorded = self.connect_error.borrow_mut();
+        if recorded.as_ref().is_some_and(ConnectError::is_handshake) {
             return;
         }
         // A call without a deadline never fails, so the user would not learn why nothing happens.
@@ -113,6 +110,6 @@ impl Client {
                 ],
             });
         }
-        *known = Some(error);
+        *recorded = Some(error);
     }
 }

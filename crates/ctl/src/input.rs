@@ -75,7 +75,7 @@ fn without_mark(mut text: Vec<u8>) -> Vec<u8> {
 fn as_utf8(input: impl io::Read + 'static) -> io::Result<Box<dyn BufRead>> {
     let mut input = io::BufReader::new(input);
     // No text in UTF-8 begins with one of these bytes.
-    let (mark, unit): (_, fn([u8; 2]) -> u16) = match input.fill_buf()?.first() {
+    let (mark, decode_unit): (_, fn([u8; 2]) -> u16) = match input.fill_buf()?.first() {
         None => return Ok(Box::new(io::empty())),
         Some(0xff) => ([0xff, 0xfe], u16::from_le_bytes),
         Some(0xfe) => ([0xfe, 0xff], u16::from_be_bytes),
@@ -83,12 +83,12 @@ fn as_utf8(input: impl io::Read + 'static) -> io::Result<Box<dyn BufRead>> {
     };
     let mut bytes = Vec::new();
     input.read_to_end(&mut bytes)?;
-    let (pairs, rest) = bytes.as_chunks();
-    let units: Vec<u16> = pairs.iter().map(|&pair| unit(pair)).collect();
+    let (pairs, odd_byte) = bytes.as_chunks();
+    let is_framed = bytes.starts_with(&mark) && odd_byte.is_empty();
+    let units: Vec<u16> = pairs.iter().map(|&pair| decode_unit(pair)).collect();
     match String::from_utf16(&units) {
-        Ok(text) if bytes.starts_with(&mark) && rest.is_empty() && !text.contains('\0') => {
-            Ok(Box::new(io::Cursor::new(text)))
-        }
+        // UTF-32 can begin with the same mark, and then decodes to text with NUL characters.
+        Ok(text) if is_framed && !text.contains('\0') => Ok(Box::new(io::Cursor::new(text))),
         _ => Err(io::Error::other("the text is neither UTF-8 nor UTF-16")),
     }
 }

@@ -23,13 +23,13 @@ pub(crate) fn write(level: &str, message: &str, fields: &[(&str, &str)]) {
 
 /// Works like [`write()`], with fields of any type.
 pub(crate) fn write_values(level: &str, message: &str, fields: &[(&str, &dyn Json)]) {
-    let since = SystemTime::now()
+    let since_epoch = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
     let mut time = String::new();
     push_rfc3339_micros(
         &mut time,
-        u64::try_from(since.as_micros()).unwrap_or(u64::MAX),
+        u64::try_from(since_epoch.as_micros()).unwrap_or(u64::MAX),
     );
     if IS_CONSOLE.load(Ordering::Relaxed) {
         let pairs: Vec<String> = fields

@@ -31,8 +31,10 @@ fn main() -> ExitCode {
         args.remove(0)
     };
     let outcome = run::interrupt::end_init_on_signal().and_then(|()| {
-        let script = run::bundled::main(&program, &args);
-        script.unwrap_or_else(|| run::main(program_name(&program), &args))
+        match run::bundled::main(&program, &args) {
+            Some(script_outcome) => script_outcome,
+            None => run::main(program_name(&program), &args),
+        }
     });
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

@@ -18,25 +18,27 @@ pub(crate) fn split_words(line: &[u8]) -> Outcome<Vec<Vec<u8>>> {
     let mut words = Vec::new();
     let mut rest = line;
     while let Some(&first) = rest.first() {
+        if is_blank(first) {
+            rest = &rest[1..];
+            continue;
+        }
+        // The length includes the quotes.
         let len = match first {
             b'"' => quoted_len(rest),
             b'\'' => rest[1..].iter().position(|b| *b == b'\'').map(|at| at + 2),
-            _ if is_blank(first) => {
-                rest = &rest[1..];
-                continue;
-            }
             _ => Some(rest.iter().take_while(|b| !is_blank(**b)).count()),
         };
-        let (word, after) = rest.split_at(len.ok_or_else(|| invalid("missing closing quote"))?);
+        let len = len.ok_or_else(|| invalid("missing closing quote"))?;
+        let (word, after) = rest.split_at(len);
         if after.first().is_some_and(|next| !is_blank(*next)) {
             return Err(invalid("a space must follow a closing quote"));
         }
         words.push(match first {
             b'\'' => word[1..word.len() - 1].to_vec(),
             b'"' => {
-                quote::scan(word)
-                    .map_err(|_| invalid("invalid escape sequence"))?
-                    .0
+                let (unquoted, _) =
+                    quote::scan(word).map_err(|_| invalid("invalid escape sequence"))?;
+                unquoted
             }
             _ => word.to_vec(),
         });

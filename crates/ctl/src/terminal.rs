@@ -115,7 +115,7 @@ pub(crate) fn columns() -> Option<usize> {
     Some(usize::from(size.ws_col)).filter(|columns| *columns > 0)
 }
 
-/// Returns its height.
+/// Returns the height of standard output, if that is a terminal.
 pub(crate) fn lines() -> Option<usize> {
     let size = rustix::termios::tcgetwinsize(io::stdout()).ok()?;
     Some(usize::from(size.ws_row)).filter(|lines| *lines > 0)
@@ -165,7 +165,8 @@ fn escape_controls(bytes: &[u8], kept: &[char]) -> Vec<u8> {
     for chunk in bytes.utf8_chunks() {
         for c in chunk.valid().chars() {
             match c {
-                // Running text needs its joiners and marks of direction. A name keeps no character that cannot be seen.
+                // Only names have an empty `kept`. Their invisible characters are escaped too, whereas running text needs
+                // its joiners and direction marks.
                 c if kept.is_empty() && !c.is_control() && is_invisible(c) => {
                     out += &escape(c.to_string().as_bytes())
                 }

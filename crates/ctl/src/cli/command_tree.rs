@@ -128,12 +128,17 @@ impl Command {
 
     /// Returns the subcommand named `word`, or else the only one whose name begins with `word`; `None` if none or several do.
     fn child(&self, word: &[u8]) -> Option<&'static Command> {
-        let mut matches = self.children.iter().filter(|c| {
-            c.name().as_bytes().starts_with(word)
-                && !c.action.is_some_and(|a| UNABBREVIATED.contains(&a))
-        });
         let exact = self.children.iter().find(|c| c.name().as_bytes() == word);
-        exact.or_else(|| matches.next().filter(|_| matches.next().is_none()))
+        if exact.is_some() {
+            return exact;
+        }
+        let mut abbreviated = self.children.iter().filter(|c| {
+            let needs_full_name = c.action.is_some_and(|a| UNABBREVIATED.contains(&a));
+            c.name().as_bytes().starts_with(word) && !needs_full_name
+        });
+        let first = abbreviated.next()?;
+        let is_unambiguous = abbreviated.next().is_none();
+        is_unambiguous.then_some(first)
     }
 
     /// Returns names similar to `word`, which the user may have meant.
@@ -213,6 +218,7 @@ pub(crate) fn choose(
 /// none before `--`.
 fn command_name_index(chosen: &Chosen) -> Option<usize> {
     let flags = chosen.flags();
+    // An unknown flag is assumed to take a value: it may belong to a subcommand.
     let takes_value = |arg: &[u8]| match arg {
         [b'-', b'-', name @ ..] => {
             let flag = flags.iter().find(|f| f.name.as_bytes() == name);
@@ -251,19 +257,23 @@ fn unknown_command_error(root: &Command, program: &str, word: &[u8]) -> String {
 }
 
 /// Returns the Levenshtein distance of two words.
-fn distance(a: &str, b: &str) -> usize {
-    let b: Vec<char> = b.chars().collect();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, ca) in a.chars().enumerate() {
+fn distance(from: &str, to: &str) -> usize {
+    let to: Vec<char> = to.chars().collect();
+    // One row of the Wagner-Fischer matrix: `row[j]` is the distance between the part of `from` read so far and `to[..j]`.
+    let mut row: Vec<usize> = (0..=to.len()).collect();
+    for (i, from_char) in from.chars().enumerate() {
         let mut diagonal = row[0];
         row[0] = i + 1;
-        for (j, cb) in b.iter().enumerate() {
-            let substituted = diagonal + usize::from(ca != *cb);
-            diagonal = row[j + 1];
-            row[j + 1] = substituted.min(row[j] + 1).min(diagonal + 1);
+        for (j, to_char) in to.iter().enumerate() {
+            let above = row[j + 1];
+            let substitution = diagonal + usize::from(from_char != *to_char);
+            let insertion = row[j] + 1;
+            let deletion = above + 1;
+            row[j + 1] = substitution.min(insertion).min(deletion);
+            diagonal = above;
         }
     }
-    row[b.len()]
+    row[to.len()]
 }
 
 #[cfg(test)]

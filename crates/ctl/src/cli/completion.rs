@@ -18,6 +18,11 @@ const SCRIPTS: [(&str, &str); 4] = [
     ("powershell", include_str!("completion/script.ps1")),
 ];
 
+/// Last line of a response that lets the shell complete file names.
+const COMPLETE_FILE_NAMES: &str = ":0\n";
+/// Last line of a response that limits the shell to the listed candidates.
+const NO_FILE_NAMES: &str = ":4\n";
+
 /// A word with its description, which may be empty.
 type Candidate = (String, &'static str);
 
@@ -30,31 +35,31 @@ pub(crate) fn script(program: &str, shell: &[u8]) -> Option<String> {
 /// Returns the completions for the last of `words`, as the text that the shell's script reads. Returns `None` unless
 /// `command` is `__complete` or `__completeNoDesc`.
 pub(crate) fn respond(program: &str, command: &[u8], words: &[Vec<u8>]) -> Option<String> {
-    let has_texts = match command {
+    let has_descriptions = match command {
         b"__complete" => true,
         b"__completeNoDesc" => false,
         _ => return None,
     };
-    let (word, before) = words
-        .split_last()
-        .map_or((&[][..], words), |(word, before)| (word, before));
-    let Some((start, candidates)) = candidates(program, before, &String::from_utf8_lossy(word))
-    else {
-        return Some(":0\n".to_owned());
+    let (word, before) = match words.split_last() {
+        Some((word, before)) => (String::from_utf8_lossy(word), before),
+        None => ("".into(), words),
+    };
+    let Some((typed, candidates)) = candidates(program, before, &word) else {
+        return Some(COMPLETE_FILE_NAMES.to_owned());
     };
     let mut lines: Vec<String> = candidates
         .into_iter()
-        .filter(|(name, _)| name.starts_with(&start))
-        .map(|(name, text)| {
-            if has_texts && !text.is_empty() {
-                format!("{name}\t{text}\n")
+        .filter(|(name, _)| name.starts_with(&typed))
+        .map(|(name, description)| {
+            if has_descriptions && !description.is_empty() {
+                format!("{name}\t{description}\n")
             } else {
                 name + "\n"
             }
         })
         .collect();
     lines.sort();
-    Some(lines.concat() + ":4\n")
+    Some(lines.concat() + NO_FILE_NAMES)
 }
 
 /// Returns the part of `word` to complete, and all words that may stand there after the arguments in `before`. Returns
@@ -64,12 +69,17 @@ fn candidates(program: &str, before: &[Vec<u8>], word: &str) -> Option<(String, 
     if before.iter().any(|word| word == b"--") {
         return None;
     }
+    // The word is the value in `--flag value`.
     let previous = String::from_utf8_lossy(before.last().map_or(&[], Vec::as_slice));
-    if let Some(flag) = flag(&chosen, &previous).filter(|flag| flag.kind != Kind::Bool) {
+    if let Some(flag) = flag(&chosen, &previous)
+        && flag.kind != Kind::Bool
+    {
         return Some((word.to_owned(), values(flag)?));
     }
+    // The word is `--flag=value`.
     if let Some((name, value)) = word.split_once('=') {
-        return Some((value.to_owned(), values(flag(&chosen, name)?)?));
+        let flag = flag(&chosen, name)?;
+        return Some((value.to_owned(), values(flag)?));
     }
     let command = chosen.command();
     let candidates = match command.action {
@@ -81,6 +91,7 @@ fn candidates(program: &str, before: &[Vec<u8>], word: &str) -> Option<(String, 
             flags.chain([("--help".to_owned(), "show help")]).collect()
         }
         Some(Action::Completion) => SCRIPTS.map(|(shell, _)| (shell.to_owned(), "")).into(),
+        // The arguments of `help` are a command path of their own.
         Some(Action::Help) => return candidates(program, &chosen.args, word),
         Some(_) => return None,
         None => command

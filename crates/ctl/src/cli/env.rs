@@ -31,12 +31,12 @@ pub(crate) fn apply(
 ) -> Vec<String> {
     let value_of = |flag: &str| {
         let name = variable(flag).into_bytes();
-        let found = environment
+        let (_, value) = environment
             .iter()
-            .find(|(n, v)| *n == name && !v.is_empty());
-        found.map(|(_, value)| value)
+            .find(|(key, value)| *key == name && !value.is_empty())?;
+        Some(value)
     };
-    // The password of the variables belongs to their user, and not to one that the flag names with another password.
+    // `--user NAME:PASSWORD` replaces the whole login of the environment, so `ETCDCTL_PASSWORD` must not be applied.
     let replaces_login = flags.string("user").contains(':') && value_of("user").is_some();
     let mut used = Vec::new();
     for flag in inherited {
@@ -52,18 +52,18 @@ pub(crate) fn apply(
             used.push(name.into_bytes());
         }
     }
-    let mut warnings = Vec::new();
-    for (name, value) in environment
-        .iter()
-        .filter(|(name, _)| name.starts_with(PREFIX))
-    {
-        let text = String::from_utf8_lossy(name);
-        let watched = is_watch && !value.is_empty() && WATCH_VARIABLES.contains(&&*text);
-        if !used.contains(name) && !watched {
-            warnings.push(text.into_owned());
+    let mut unknown = Vec::new();
+    for (name, value) in environment {
+        if !name.starts_with(PREFIX) || used.contains(name) {
+            continue;
+        }
+        let name = String::from_utf8_lossy(name);
+        let is_read_by_watch = is_watch && !value.is_empty() && WATCH_VARIABLES.contains(&&*name);
+        if !is_read_by_watch {
+            unknown.push(name.into_owned());
         }
     }
-    warnings
+    unknown
 }
 
 #[cfg(test)]

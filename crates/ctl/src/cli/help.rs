@@ -27,44 +27,41 @@ pub(crate) fn help(chosen: &Chosen, program: &str) -> String {
 /// Returns the usage of a command with its subcommands and flags.
 pub(crate) fn usage(chosen: &Chosen, program: &str) -> String {
     let command = chosen.command();
-    let full = chosen.full_name(program);
-    let above = full.strip_suffix(command.name()).unwrap_or_default();
+    let full_name = chosen.full_name(program);
+    let parent_names = full_name.strip_suffix(command.name()).unwrap_or_default();
     let mut out = String::from("Usage:\n");
     if command.action.is_some() {
-        out += &format!("  {above}{} [flags]\n", command.usage);
+        out += &format!("  {parent_names}{} [flags]\n", command.usage);
     }
     if !command.children.is_empty() {
-        out += &format!("  {full} [command]\n");
+        out += &format!("  {full_name} [command]\n");
         out += &children(command);
     }
+    // Only etcdutl shows its global flags here. The other programs have the command `options` for them.
+    let shows_global_flags = is_etcdutl(chosen);
     let is_root = chosen.path.len() == 1;
-    if !is_root || is_etcdutl(chosen) {
-        let help = format!("help for {}", command.name());
-        let mut own: Vec<Row> = command
-            .flags
-            .iter()
-            .chain(command.persistent)
-            .map(Row::of)
-            .collect();
-        own.push(Row {
+    if !is_root || shows_global_flags {
+        let flags = command.flags.iter().chain(command.persistent);
+        let mut rows: Vec<Row> = flags.map(Row::of).collect();
+        rows.push(Row {
             head: "  -h, --help".to_owned(),
             name: "help",
-            text: help,
+            text: format!("help for {}", command.name()),
         });
-        out += &format!("\nFlags:\n{}", table(own));
+        out += &format!("\nFlags:\n{}", table(rows));
     }
     let mut inherited = chosen.inherited();
-    inherited
-        .retain(|flag| is_etcdutl(chosen) || GLOBAL.iter().all(|global| global.name != flag.name));
+    if !shows_global_flags {
+        inherited.retain(|flag| GLOBAL.iter().all(|global| global.name != flag.name));
+    }
     if !inherited.is_empty() {
-        out += &format!(
-            "\nGlobal Flags:\n{}",
-            table(inherited.into_iter().map(Row::of).collect())
-        );
+        let rows = inherited.into_iter().map(Row::of).collect();
+        out += &format!("\nGlobal Flags:\n{}", table(rows));
     }
     if !command.children.is_empty() {
-        out +=
-            &format!("\nUse \"{full} [command] --help\" for more information about a command.\n");
+        out += &format!(
+            "\nUse \"{full_name} [command] --help\" for more information about a command.\n"
+        );
     }
     out
 }
@@ -79,14 +76,9 @@ pub(crate) fn options() -> String {
 fn children(command: &Command) -> String {
     /// Minimum width of the column of names.
     const NAME_WIDTH: usize = 11;
-    let width = command
-        .children
-        .iter()
-        .map(|c| c.name().len())
-        .max()
-        .unwrap_or(0)
-        .max(NAME_WIDTH);
-    let list = |group: Option<usize>| {
+    let longest_name = command.children.iter().map(|c| c.name().len()).max();
+    let width = longest_name.unwrap_or(0).max(NAME_WIDTH);
+    let list_group = |group: Option<usize>| {
         let mut children: Vec<&Command> = command
             .children
             .iter()
@@ -99,11 +91,11 @@ fn children(command: &Command) -> String {
         lines.collect::<String>()
     };
     if command.children.iter().all(|c| c.group.is_none()) {
-        return format!("\nAvailable Commands:\n{}", list(None));
+        return format!("\nAvailable Commands:\n{}", list_group(None));
     }
     let groups = GROUPS.iter().enumerate();
     groups
-        .map(|(i, head)| format!("\n{head}\n{}", list(Some(i))))
+        .map(|(group, heading)| format!("\n{heading}\n{}", list_group(Some(group))))
         .collect()
 }
 

@@ -15,15 +15,15 @@ pub(crate) fn quote_list(words: &[Vec<u8>]) -> String {
 /// Go's text for the problem.
 pub(crate) fn scan(text: &[u8]) -> Result<(Vec<u8>, &[u8]), &'static str> {
     let text = text.trim_ascii_start();
-    match text.first() {
-        None => Err("unexpected EOF"),
-        Some(b'`') => {
-            let end = text[1..].iter().position(|b| *b == b'`');
+    match text {
+        [] => Err("unexpected EOF"),
+        [b'`', raw @ ..] => {
+            let end = raw.iter().position(|b| *b == b'`');
             let end = end.ok_or("unexpected EOF")?;
-            Ok((text[1..=end].to_vec(), &text[end + 2..]))
+            Ok((raw[..end].to_vec(), &raw[end + 1..]))
         }
-        Some(b'"') => scan_double(&text[1..]),
-        Some(_) => Err("expected quoted string"),
+        [b'"', escaped @ ..] => scan_double(escaped),
+        _ => Err("expected quoted string"),
     }
 }
 
@@ -49,13 +49,13 @@ fn scan_double(mut text: &[u8]) -> Result<(Vec<u8>, &[u8]), &'static str> {
 fn unescape<'a>(text: &'a [u8], out: &mut Vec<u8>) -> Result<&'a [u8], &'static str> {
     let (&letter, rest) = text.split_first().ok_or("unexpected EOF")?;
     let plain = match letter {
-        b'a' => 7,
-        b'b' => 8,
-        b'f' => 12,
+        b'a' => 0x07, // Bell.
+        b'b' => 0x08, // Backspace.
+        b'f' => 0x0c, // Form feed.
         b'n' => b'\n',
         b'r' => b'\r',
         b't' => b'\t',
-        b'v' => 11,
+        b'v' => 0x0b, // Vertical tab.
         b'\\' | b'"' => letter,
         b'x' | b'u' | b'U' => {
             let width = match letter {
@@ -85,15 +85,12 @@ fn unescape<'a>(text: &'a [u8], out: &mut Vec<u8>) -> Result<&'a [u8], &'static 
 
 /// Returns the value of the digits of an escape. `None` means that the text ended too early, and is an error.
 fn parse_escape_digits(digits: Option<&[u8]>, base: u32) -> Result<u32, &'static str> {
-    digits
-        .ok_or("invalid syntax")?
-        .iter()
-        .try_fold(0, |value, byte| {
-            char::from(*byte)
-                .to_digit(base)
-                .map(|digit| value * base + digit)
-        })
-        .ok_or("invalid syntax")
+    let mut value = 0;
+    for &byte in digits.ok_or("invalid syntax")? {
+        let digit = char::from(byte).to_digit(base).ok_or("invalid syntax")?;
+        value = value * base + digit;
+    }
+    Ok(value)
 }
 
 #[cfg(test)]

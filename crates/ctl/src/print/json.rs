@@ -176,6 +176,7 @@ pub(super) struct LeaseTimeToLiveJson<'a>(pub(super) &'a LeaseTimeToLiveResponse
 
 impl Json for LeaseTimeToLiveJson<'_> {
     fn json(&self, out: &mut Vec<u8>) {
+        // No keys are written as `null`, like Go's nil slice.
         let keys = (!self.0.keys.is_empty()).then(|| self.0.keys.clone());
         header(&mut Object::new(out), self.0.header.as_ref())
             .field("id", &self.0.id)
@@ -229,16 +230,17 @@ fn hex_members(members: &[Member]) -> Vec<HexMember<'_>> {
     members.iter().map(HexMember).collect()
 }
 
-pub(super) struct HexMembers<'a>(
-    pub(super) Option<&'a ResponseHeader>,
-    pub(super) &'a [Member],
-);
+/// Member list with IDs in hexadecimal.
+pub(super) struct HexMembers<'a> {
+    pub(super) header: Option<&'a ResponseHeader>,
+    pub(super) members: &'a [Member],
+}
 
 impl Json for HexMembers<'_> {
     fn json(&self, out: &mut Vec<u8>) {
         Object::new(out)
-            .field("header", &self.0.map(HexHeader))
-            .field("members", &hex_members(self.1))
+            .field("header", &self.header.map(HexHeader))
+            .field("members", &hex_members(self.members))
             .end();
     }
 }
@@ -280,14 +282,18 @@ impl Members for MemberPromoteResponse {
     }
 }
 
-pub(super) struct HexMemberChange<'a, M>(pub(super) Option<&'a ResponseHeader>, pub(super) &'a M);
+/// Response to a change of the members, with IDs in hexadecimal.
+pub(super) struct HexMemberChange<'a, M> {
+    pub(super) header: Option<&'a ResponseHeader>,
+    pub(super) message: &'a M,
+}
 
 impl<M: Members> Json for HexMemberChange<'_, M> {
     fn json(&self, out: &mut Vec<u8>) {
         Object::new(out)
-            .field("header", &self.0.map(HexHeader))
-            .omit_empty("member", &self.1.added().map(HexMember))
-            .field("members", &hex_members(self.1.members()))
+            .field("header", &self.header.map(HexHeader))
+            .omit_empty("member", &self.message.added().map(HexMember))
+            .field("members", &hex_members(self.message.members()))
             .end();
     }
 }
@@ -296,12 +302,12 @@ pub(super) struct EndpointHealths<'a>(pub(super) &'a [EndpointResult<Health>]);
 
 impl Json for EndpointHealths<'_> {
     fn json(&self, out: &mut Vec<u8>) {
-        list(self.0, out, |at, object| {
+        list(self.0, out, |result, object| {
             object
-                .field("endpoint", &at.endpoint)
-                .field("health", &at.response.is_healthy)
-                .field("took", &at.response.took)
-                .omit_empty("error", &at.response.error);
+                .field("endpoint", &result.endpoint)
+                .field("health", &result.response.is_healthy)
+                .field("took", &result.response.took)
+                .omit_empty("error", &result.response.error);
         });
     }
 }
@@ -314,10 +320,11 @@ pub(super) struct EndpointResults<'a, T>(
 
 impl<T: Json> Json for EndpointResults<'_, T> {
     fn json(&self, out: &mut Vec<u8>) {
-        list(self.1, out, |at, object| {
+        let Self(response_field, results) = self;
+        list(results, out, |result, object| {
             object
-                .field("Endpoint", &at.endpoint)
-                .field(self.0, &at.response);
+                .field("Endpoint", &result.endpoint)
+                .field(response_field, &result.response);
         });
     }
 }
@@ -414,7 +421,10 @@ mod tests {
             ..Member::default()
         };
         assert_eq!(
-            text(&HexMembers(header().as_ref(), &[member])),
+            text(&HexMembers {
+                header: header().as_ref(),
+                members: &[member]
+            }),
             "{\"header\":{\"cluster_id\":\"1\",\"member_id\":\"2\",\"revision\":3,\"raft_term\":4},\"members\":[{\"ID\":\"ff\"}]}\n"
         );
     }

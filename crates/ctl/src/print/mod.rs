@@ -325,10 +325,11 @@ impl Printer {
         }
         if self.format == Format::Json && self.hex {
             let mut out = Vec::new();
-            json::line(
-                &json::HexMembers(answer.header.as_ref(), &answer.members),
-                &mut out,
-            );
+            let members = json::HexMembers {
+                header: answer.header.as_ref(),
+                members: &answer.members,
+            };
+            json::line(&members, &mut out);
             return Ok(out);
         }
         let simple = |out: &mut Vec<u8>| simple::rows(&table::members(answer), out);
@@ -346,10 +347,11 @@ impl Printer {
     ) -> Printed {
         if self.format == Format::Json && self.hex {
             let mut out = Vec::new();
-            json::line(
-                &json::HexMemberChange(change.header, change.message),
-                &mut out,
-            );
+            let change = json::HexMemberChange {
+                header: change.header,
+                message: change.message,
+            };
+            json::line(&change, &mut out);
             return Ok(out);
         }
         let simple = |out: &mut Vec<u8>| out.extend_from_slice(change.line.as_bytes());
@@ -425,13 +427,13 @@ impl Printer {
         let mut out = Vec::new();
         match self.format {
             Format::Simple => simple::rows(&[row], &mut out),
-            Format::Fields => out.extend(
-                format!(
+            Format::Fields => {
+                let text = format!(
                     "\"Hash\" : {}\n\"Hash revision\" : {}\n\"Compact revision\" : {}\n",
-                    row[0], row[1], row[2]
-                )
-                .bytes(),
-            ),
+                    hash.hash, hash.hash_revision, hash.compact_revision
+                );
+                out.extend_from_slice(text.as_bytes());
+            }
             Format::Json => {
                 Object::new(&mut out)
                     .field("hash", &hash.hash)

@@ -153,6 +153,7 @@ pub(super) fn lease_list(answer: &LeaseLeasesResponse, out: &mut Vec<u8>) {
     }
 }
 
+/// Writes a line for each alarm. Like Protobuf's text format, it omits fields that are zero.
 pub(super) fn alarm(answer: &AlarmResponse, out: &mut Vec<u8>) {
     for member in &answer.alarms {
         let mut parts = Vec::new();
@@ -166,13 +167,15 @@ pub(super) fn alarm(answer: &AlarmResponse, out: &mut Vec<u8>) {
     }
 }
 
+/// Writes the permissions of a role, in one list for reading and one for writing.
 pub(super) fn role_get(role: &[u8], answer: &AuthRoleGetResponse, out: &mut Vec<u8>) {
     out.extend_from_slice(b"Role ");
     bytes_line(&escape_name(role), false, out);
-    let is_all = role == b"root" && answer.perm.is_empty();
-    for (head, kind) in [("KV Read:", Type::Read), ("KV Write:", Type::Write)] {
-        line!(out, "{head}");
-        if is_all {
+    // The root role may access all keys without any stored permission.
+    let has_implicit_access = role == b"root" && answer.perm.is_empty();
+    for (heading, kind) in [("KV Read:", Type::Read), ("KV Write:", Type::Write)] {
+        line!(out, "{heading}");
+        if has_implicit_access {
             line!(out, "\t[, <open ended>");
         }
         let granted = |p: &&Permission| p.perm_type() == kind || p.perm_type() == Type::Readwrite;
@@ -182,6 +185,7 @@ pub(super) fn role_get(role: &[u8], answer: &AuthRoleGetResponse, out: &mut Vec<
     }
 }
 
+/// Writes the keys of a permission as `KEY`, `[KEY, END)` or `[KEY, <open ended>`, and notes if the range is a prefix.
 fn permission_line(permission: &Permission, out: &mut Vec<u8>) {
     let key = &permission.key;
     let end = &permission.range_end;
@@ -240,12 +244,15 @@ pub(super) fn rows(rows: &[Vec<String>], out: &mut Vec<u8>) {
 
 /// Lists the healthy endpoints. The command prints the others on standard error.
 pub(super) fn endpoint_health(answers: &[EndpointResult<Health>], out: &mut Vec<u8>) {
-    for at in answers.iter().filter(|at| at.response.error.is_empty()) {
-        let took = &at.response.took;
+    for result in answers
+        .iter()
+        .filter(|result| result.response.error.is_empty())
+    {
+        let took = &result.response.took;
         line!(
             out,
             "{} is healthy: successfully committed proposal: took = {took}",
-            at.endpoint
+            result.endpoint
         );
     }
 }

@@ -40,19 +40,19 @@ pub(super) const BACKUP_HEADS: [&str; 5] =
 
 /// Returns one table row for each member.
 pub(super) fn members(answer: &MemberListResponse) -> Vec<Vec<String>> {
-    let row = |m: &quorate_proto::etcdserverpb::Member| {
-        let status = if m.name.is_empty() {
+    let row = |member: &quorate_proto::etcdserverpb::Member| {
+        let status = if member.name.is_empty() {
             "unstarted"
         } else {
             "started"
         };
         vec![
-            format!("{:x}", m.id),
+            format!("{:x}", member.id),
             status.to_owned(),
-            m.name.clone(),
-            m.peer_ur_ls.join(","),
-            m.client_ur_ls.join(","),
-            m.is_learner.to_string(),
+            member.name.clone(),
+            member.peer_ur_ls.join(","),
+            member.client_ur_ls.join(","),
+            member.is_learner.to_string(),
         ]
     };
     answer.members.iter().map(row).collect()
@@ -60,43 +60,43 @@ pub(super) fn members(answer: &MemberListResponse) -> Vec<Vec<String>> {
 
 /// Returns one row of `endpoint health` for each endpoint.
 pub(super) fn health(answers: &[EndpointResult<Health>]) -> Vec<Vec<String>> {
-    let row = |at: &EndpointResult<Health>| {
+    let row = |result: &EndpointResult<Health>| {
         let Health {
             is_healthy,
             took,
             error,
-        } = at.response.clone();
-        vec![at.endpoint.clone(), is_healthy.to_string(), took, error]
+        } = result.response.clone();
+        vec![result.endpoint.clone(), is_healthy.to_string(), took, error]
     };
     answers.iter().map(row).collect()
 }
 
 /// Returns one row of `endpoint status` for each endpoint.
 pub(super) fn status(answers: &[EndpointResult<StatusResponse>]) -> Vec<Vec<String>> {
-    let row = |at: &EndpointResult<StatusResponse>| {
-        let a = &at.response;
-        let id = a.header.as_ref().map_or(0, |h| h.member_id);
-        let in_use = a
+    let row = |result: &EndpointResult<StatusResponse>| {
+        let status = &result.response;
+        let id = status.header.as_ref().map_or(0, |h| h.member_id);
+        let in_use_percent = status
             .db_size_in_use
             .saturating_mul(100)
-            .checked_div(a.db_size)
+            .checked_div(status.db_size)
             .unwrap_or(100);
-        let downgrade = a.downgrade_info.clone().unwrap_or_default();
+        let downgrade = status.downgrade_info.clone().unwrap_or_default();
         vec![
-            at.endpoint.clone(),
+            result.endpoint.clone(),
             format!("{id:x}"),
-            a.version.clone(),
-            a.storage_version.clone(),
-            bytes(a.db_size),
-            bytes(a.db_size_in_use),
-            format!("{}%", 100 - in_use),
-            bytes(a.db_size_quota),
-            (a.leader == id).to_string(),
-            a.is_learner.to_string(),
-            a.raft_term.to_string(),
-            a.raft_index.to_string(),
-            a.raft_applied_index.to_string(),
-            a.errors.join(", "),
+            status.version.clone(),
+            status.storage_version.clone(),
+            bytes(status.db_size),
+            bytes(status.db_size_in_use),
+            format!("{}%", 100 - in_use_percent),
+            bytes(status.db_size_quota),
+            (status.leader == id).to_string(),
+            status.is_learner.to_string(),
+            status.raft_term.to_string(),
+            status.raft_index.to_string(),
+            status.raft_applied_index.to_string(),
+            status.errors.join(", "),
             downgrade.target_version,
             downgrade.enabled.to_string(),
         ]
@@ -106,11 +106,11 @@ pub(super) fn status(answers: &[EndpointResult<StatusResponse>]) -> Vec<Vec<Stri
 
 /// Returns one row of `endpoint hashkv` for each endpoint.
 pub(super) fn hash_kv(answers: &[EndpointResult<HashKvResponse>]) -> Vec<Vec<String>> {
-    let row = |at: &EndpointResult<HashKvResponse>| {
+    let row = |result: &EndpointResult<HashKvResponse>| {
         vec![
-            at.endpoint.clone(),
-            at.response.hash.to_string(),
-            at.response.hash_revision.to_string(),
+            result.endpoint.clone(),
+            result.response.hash.to_string(),
+            result.response.hash_revision.to_string(),
         ]
     };
     answers.iter().map(row).collect()
@@ -134,36 +134,42 @@ fn bytes(size: i64) -> String {
 
 /// Formats a table with centred headings and right-aligned cells.
 pub(crate) fn render(heads: &[&str], rows: &[Vec<String>]) -> Vec<u8> {
-    let shown = |row: &Vec<String>| {
+    let escape_row = |row: &Vec<String>| {
         row.iter()
             .map(|cell| escape_name_text(cell).into_owned())
             .collect()
     };
-    let rows: Vec<Vec<String>> = rows.iter().map(shown).collect();
-    let width = |text: &str| text.chars().count();
-    let mut widths: Vec<usize> = heads.iter().map(|head| width(head)).collect();
+    let rows: Vec<Vec<String>> = rows.iter().map(escape_row).collect();
+    let mut widths: Vec<usize> = heads.iter().map(|head| head.chars().count()).collect();
     for row in &rows {
-        for (column, cell) in widths.iter_mut().zip(row) {
-            *column = (*column).max(width(cell));
+        for (width, cell) in widths.iter_mut().zip(row) {
+            *width = cell.chars().count().max(*width);
         }
     }
-    let rule = |left: &str, middle: &str, right: &str| {
-        let parts: Vec<String> = widths.iter().map(|w| "\u{2500}".repeat(w + 2)).collect();
-        format!("{left}{}{right}\n", parts.join(middle))
+    // The escapes are box-drawing characters: corners and junctions for a rule, and these two lines.
+    const HORIZONTAL: &str = "\u{2500}";
+    const VERTICAL: char = '\u{2502}';
+    let rule = |left: &str, junction: &str, right: &str| {
+        // A cell has a space on each side.
+        let parts: Vec<String> = widths
+            .iter()
+            .map(|width| HORIZONTAL.repeat(width + 2))
+            .collect();
+        format!("{left}{}{right}\n", parts.join(junction))
     };
     let mut out = rule("\u{250c}", "\u{252c}", "\u{2510}");
-    out.push('\u{2502}');
-    for (head, column) in heads.iter().zip(&widths) {
-        out += &format!(" {head:^column$} \u{2502}");
+    out.push(VERTICAL);
+    for (head, width) in heads.iter().zip(&widths) {
+        out += &format!(" {head:^width$} {VERTICAL}");
     }
     out.push('\n');
     if !rows.is_empty() {
         out += &rule("\u{251c}", "\u{253c}", "\u{2524}");
     }
     for row in rows {
-        out.push('\u{2502}');
-        for (cell, column) in row.iter().zip(&widths) {
-            out += &format!(" {cell:>column$} \u{2502}");
+        out.push(VERTICAL);
+        for (cell, width) in row.iter().zip(&widths) {
+            out += &format!(" {cell:>width$} {VERTICAL}");
         }
         out.push('\n');
     }

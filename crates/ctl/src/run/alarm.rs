@@ -33,6 +33,7 @@ pub(super) async fn fetch(s: &Connected, deadline: Deadline) -> Result<AlarmResp
         .await
 }
 
+/// Runs `alarm disarm`: deactivates each raised alarm, and prints those that were cleared.
 pub(super) async fn disarm(invocation: Invocation) -> Outcome {
     if !invocation.args.is_empty() {
         return Err(Failure::bad_args(

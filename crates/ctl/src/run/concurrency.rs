@@ -181,23 +181,25 @@ impl<'a> Holder<'a> {
             key: self.key().clone(),
             ..RangeRequest::default()
         };
-        let show = async {
-            let found = retry::call(&s.client, "KV/Range", &request).await;
-            let found: RangeResponse = found.map_err(to_failure)?;
-            if found.kvs.is_empty() {
+        // Ends only with a failure. The lease is renewed while the key is read and printed.
+        let print_key = async {
+            let response = retry::call(&s.client, "KV/Range", &request).await;
+            let response: RangeResponse = response.map_err(to_failure)?;
+            if response.kvs.is_empty() {
                 return Err(Failure::error("lock lost on init"));
             }
-            try_print(&s.printer.range(&found)?)?;
+            try_print(&s.printer.range(&response)?)?;
             std::future::pending().await
         };
-        let shown = tokio::select! {
+        let printed = tokio::select! {
             biased;
             loss = self.hold() => return Err(loss.into_failure(expired)),
             () = interrupt.wait() => Ok(()),
-            failed = show => failed,
+            failed = print_key => failed,
         };
+        // The key is released even if it could not be printed.
         let released = self.release(s.deadline()).await;
-        shown?;
+        printed?;
         released?.map_err(|loss| loss.into_failure(expired))
     }
 
@@ -216,6 +218,7 @@ impl<'a> Holder<'a> {
                     .call("KV/Txn", &delete, None, RetryPolicy::NonRepeatable)
                     .await
                 {
+                    // If the key is missing, another attempt may have deleted it.
                     Ok(TxnResponse { succeeded, .. }) => return Ok(succeeded || sent.get() > 1),
                     Err(error) => retry::recover(client, error).await?,
                 }
@@ -226,7 +229,7 @@ impl<'a> Holder<'a> {
             .await
             .flatten()
             .map_err(to_failure)?;
-        Ok(was_held.then_some(()).ok_or(Loss::Deleted))
+        Ok(if was_held { Ok(()) } else { Err(Loss::Deleted) })
     }
 }
 
@@ -242,16 +245,17 @@ impl Key<'_> {
     /// Waits until the key is the oldest one, and returns the header of the last read; `None` if the key was deleted.
     async fn wait_until_first(&self) -> Outcome<Option<ResponseHeader>> {
         loop {
-            let turn = async {
+            let wait_for_predecessor = async {
                 let position = self.position().await?;
                 if let Position::Behind { key, revision } = &position {
                     watch_deletion(self.s, key, *revision).await?;
                 }
                 Ok(position)
             };
-            match self.unless_reopened(turn).await? {
+            match self.unless_reopened(wait_for_predecessor).await? {
                 Some(Position::First(header)) => return Ok(Some(header)),
                 Some(Position::Deleted) => return Ok(None),
+                // The predecessor is gone or the wait was cut short, so the position is read again.
                 _ => {}
             }
         }
@@ -259,10 +263,11 @@ impl Key<'_> {
 
     /// Waits until the key, which was the oldest one at `revision`, is deleted.
     async fn wait_until_deleted(&self, revision: i64) {
-        let mut known = Some(revision);
+        // Only the first watch can start at `revision`. Each later one first reads whether the key still exists.
+        let mut first_revision = Some(revision);
         loop {
-            let turn = async {
-                let revision = match known.take() {
+            let is_deleted = async {
+                let revision = match first_revision.take() {
                     Some(revision) => revision,
                     None => match self.position().await? {
                         Position::First(header) => header.revision,
@@ -271,9 +276,10 @@ impl Key<'_> {
                 };
                 watch_deletion(self.s, &self.entry.key, revision).await
             };
-            match self.unless_reopened(turn).await {
+            match self.unless_reopened(is_deleted).await {
                 Ok(Some(true)) => return,
-                Ok(_) => {}
+                // The watch has ended, or was abandoned.
+                Ok(Some(false) | None) => {}
                 // A refusal does not show that the key is lost.
                 Err(_) => tokio::time::sleep(REFUSAL_PAUSE).await,
             }
@@ -285,14 +291,14 @@ impl Key<'_> {
         Ok(self.entry.position(&found))
     }
 
-    /// Waits for `turn`. Returns `None` if the renewals move to another stream first, since its member may hang.
+    /// Waits for `work`. Returns `None` if the renewals move to another stream first, since the old stream's member may hang.
     async fn unless_reopened<T>(
         &self,
-        turn: impl Future<Output = Outcome<T>>,
+        work: impl Future<Output = Outcome<T>>,
     ) -> Outcome<Option<T>> {
         tokio::select! {
             biased;
-            result = turn => result.map(Some),
+            result = work => result.map(Some),
             () = self.lease.reopened.notified() => Ok(None),
         }
     }
@@ -313,7 +319,9 @@ async fn watch_deletion(s: &Connected, key: &Bytes, revision: i64) -> Outcome<bo
         filters: vec![FilterType::Noput.into()],
         ..WatchCreateRequest::default()
     };
-    Ok(watch_until(s, deletion, |_| Ok(Some(()))).await?.is_some())
+    // Puts are filtered out, so any event is the deletion.
+    let deleted = watch_until(s, deletion, |_| Ok(Some(()))).await?;
+    Ok(deleted.is_some())
 }
 
 /// Opens a watch, and calls `check` with each response that has events, until it returns a value. Returns `None` if the
@@ -329,31 +337,34 @@ pub(super) async fn watch_until<T>(
         request_union: Some(RequestUnion::CreateRequest(request)),
     };
     sender.try_send(request).expect("a new queue has room");
+    // The outer error is a broken stream, from which the client may recover. The inner outcome is final.
     let watched = async {
         let opened = s.client.stream("Watch/Watch", requests, true).await;
         let mut responses: tonic::Streaming<WatchResponse> = opened?;
         loop {
             let response = responses.message().await.map_err(CallError::Status)?;
-            match response.ok_or_else(retry::stream_ended)? {
-                response if response.compact_revision != 0 => return Ok(Ok(None)),
-                response if s.client.is_stale_token(&response.cancel_reason) => {
-                    return Err(CallError::Status(Status::unauthenticated(
-                        response.cancel_reason,
-                    )));
-                }
-                response if response.canceled => {
-                    return Ok(Err(Failure::error(response.cancel_reason)));
-                }
-                response if response.events.is_empty() => {}
-                response => match check(response) {
-                    Ok(None) => {}
-                    ended => return Ok(ended),
-                },
+            let response = response.ok_or_else(retry::stream_ended)?;
+            if response.compact_revision != 0 {
+                return Ok(Ok(None));
+            }
+            if s.client.is_stale_token(&response.cancel_reason) {
+                let status = Status::unauthenticated(response.cancel_reason);
+                return Err(CallError::Status(status));
+            }
+            if response.canceled {
+                return Ok(Err(Failure::error(response.cancel_reason)));
+            }
+            if response.events.is_empty() {
+                continue;
+            }
+            match check(response) {
+                Ok(None) => {}
+                outcome => return Ok(outcome),
             }
         }
     };
     match watched.await {
-        Ok(ended) => ended,
+        Ok(outcome) => outcome,
         Err(error) => {
             retry::recover(&s.client, error).await.map_err(to_failure)?;
             Ok(None)

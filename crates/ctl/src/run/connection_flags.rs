@@ -22,7 +22,7 @@ pub(super) fn connection_flags(flags: &Flags, settings: &Settings) -> String {
     words + &flags_for_any_endpoint(flags)
 }
 
-/// Does the same without the flags that choose the endpoints.
+/// Works like [`connection_flags`], but omits the flags that choose the endpoints.
 pub(super) fn flags_for_any_endpoint(flags: &Flags) -> String {
     let mut words = String::new();
     let user = flags.string("user");
@@ -36,7 +36,7 @@ pub(super) fn flags_for_any_endpoint(flags: &Flags) -> String {
         ),
     ];
     for (name, value) in values {
-        // The variable of the user holds for the next command too, and may have the password.
+        // If the user comes from `ETCDCTL_USER`, the printed command inherits that variable, which may include the password.
         let is_inherited =
             name == "user" && std::env::var(variable(name)).is_ok_and(|set| set == user);
         if flags.is_given(name) && !is_inherited {

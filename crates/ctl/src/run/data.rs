@@ -32,10 +32,11 @@ pub(super) fn inspect(invocation: &Invocation) -> Outcome {
         "json" => print(&to_json(&inspection)),
         _ => return Err(Failure::bad_feature("unsupported output format")),
     }
-    match inspection.start {
-        Ok(_) | Err(Error::InUse(_)) if inspection.damage.is_empty() => Ok(()),
-        _ => Err(Failure::silent(exit_status::ERROR)),
+    let can_start = matches!(inspection.start, Ok(_) | Err(Error::InUse(_)));
+    if can_start && inspection.damage.is_empty() {
+        return Ok(());
     }
+    Err(Failure::silent(exit_status::ERROR))
 }
 
 /// Runs `data salvage`: replaces a damaged database with all that can be recovered, and prints what is lost.
@@ -83,10 +84,12 @@ fn describe_salvage(salvaged: &Salvaged) -> String {
     }
     let keys = salvaged.keys;
     let revision = salvaged.revision;
-    text += &match (salvaged.is_rebuilt, salvaged.has_history) {
-        (true, _) => format!("Rebuilt the database from the WAL at revision {revision}"),
-        (_, true) => format!("Salvaged {keys} keys at revision {revision}, with their history"),
-        _ => format!("Salvaged {keys} keys at revision {revision}, without their history"),
+    text += &if salvaged.is_rebuilt {
+        format!("Rebuilt the database from the WAL at revision {revision}")
+    } else if salvaged.has_history {
+        format!("Salvaged {keys} keys at revision {revision}, with their history")
+    } else {
+        format!("Salvaged {keys} keys at revision {revision}, without their history")
     };
     if salvaged.has_history && !salvaged.lacks_wal {
         text += "; nothing is lost";
@@ -233,37 +236,44 @@ fn directories(invocation: &Invocation) -> Outcome<(PathBuf, Directories)> {
     Ok((data_dir.to_owned(), Directories::new(data_dir, wal_dir)))
 }
 
-/// Rejects `member` or a directory in it, and names the data directory above.
+/// Fails if `dir` is the `member` directory of a data directory, or directly inside it. The error names the data directory.
 pub(super) fn check_is_not_inside(dir: &Path) -> Result<(), String> {
-    let is_member = |dir: &&Path| dir.ends_with("member") && dir.join("snap").is_dir();
-    let Ok(whole) = dir.canonicalize() else {
+    let is_member_dir = |dir: &&Path| dir.ends_with("member") && dir.join("snap").is_dir();
+    let Ok(absolute) = dir.canonicalize() else {
         return Ok(());
     };
-    let member = whole.ancestors().take(2).find(is_member);
-    match member.and_then(Path::parent) {
-        Some(data_dir) if !dir.join("member").exists() => Err(format!(
-            "{} is inside a data directory; use the data directory {}",
-            dir.display(),
-            data_dir.display()
-        )),
-        _ => Ok(()),
+    let member_dir = absolute.ancestors().take(2).find(is_member_dir);
+    let Some(data_dir) = member_dir.and_then(Path::parent) else {
+        return Ok(());
+    };
+    // A directory with its own `member` is a data directory, wherever it is.
+    if dir.join("member").exists() {
+        return Ok(());
     }
+    Err(format!(
+        "{} is inside a data directory; use the data directory {}",
+        dir.display(),
+        data_dir.display()
+    ))
 }
 
 /// Returns a disk whose new files belong to the owner of `path`, if that is another user and this process may give files away.
 pub(super) fn disk_for_owner_of(path: &Path) -> Option<Arc<dyn Disk>> {
-    let found = std::fs::metadata(path).ok()?;
-    if found.uid() == rustix::process::geteuid().as_raw() {
+    let metadata = std::fs::metadata(path).ok()?;
+    if metadata.uid() == rustix::process::geteuid().as_raw() {
         return None;
     }
-    // This changes nothing, but needs the same right.
-    std::os::unix::fs::chown(path, Some(found.uid()), None).ok()?;
-    Some(Arc::new(PinnedDisk::with_owner(found.uid(), found.gid())))
+    // Setting the current owner changes nothing, but fails if this process may not change owners.
+    std::os::unix::fs::chown(path, Some(metadata.uid()), None).ok()?;
+    Some(Arc::new(PinnedDisk::with_owner(
+        metadata.uid(),
+        metadata.gid(),
+    )))
 }
 
 /// Rejects a directory of another user, who could not open the new files.
 pub(super) fn check_owner(dir: &Path) -> Outcome {
-    match std::fs::metadata(dir).map(|found| found.uid()) {
+    match std::fs::metadata(dir).map(|metadata| metadata.uid()) {
         Ok(owner) if owner != rustix::process::geteuid().as_raw() => Err(Failure::error(format!(
             "{} is owned by user ID {owner}; run this command as that user so that the server can open the new files",
             dir.display()
@@ -356,22 +366,18 @@ fn describe(inspection: &Inspection) -> String {
         lines.extend(state.members.iter().map(|m| ("member", show_member(m))));
     }
     lines.push(("database size", humanized(inspection.database_bytes)));
-    let etcd_size = inspection.etcd_database_bytes.map(show_etcd_size);
-    lines.extend(etcd_size.map(|text| ("size for etcd", text)));
+    if let Some(bytes) = inspection.etcd_database_bytes {
+        lines.push(("size for etcd", show_etcd_size(bytes)));
+    }
     lines.push(("WAL size", humanized(inspection.log_bytes)));
-    lines.extend(
-        inspection
-            .kept
-            .iter()
-            .map(|files| ("kept", show_files(files))),
-    );
-    lines.extend(
-        inspection
-            .damage
-            .iter()
-            .map(|text| ("damage", text.clone())),
-    );
-    lines.push(("startup", start_action(&inspection.start).1));
+    for files in &inspection.kept {
+        lines.push(("kept", show_files(files)));
+    }
+    for damage in &inspection.damage {
+        lines.push(("damage", damage.clone()));
+    }
+    let (_, startup) = start_action(&inspection.start);
+    lines.push(("startup", startup));
     let line = |(name, value): (&str, String)| format!("{:17}{value}\n", format!("{name}:"));
     lines.into_iter().map(line).collect()
 }

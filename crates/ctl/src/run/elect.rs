@@ -63,16 +63,15 @@ async fn observe(s: &Connected, queue: &KeyQueue) -> Outcome {
     loop {
         let oldest = retry::call(&s.client, "KV/Range", &queue.oldest()).await;
         let oldest: RangeResponse = oldest.map_err(to_failure)?;
-        let mut header = oldest.header.unwrap_or_default();
-        let leader = match oldest.kvs.into_iter().next() {
-            Some(leader) => leader,
-            None => match first_put(s, queue, header.revision).await? {
-                Some((new_header, leader)) => {
-                    header = new_header;
-                    leader
-                }
-                None => continue,
-            },
+        let (header, leader) = match oldest.kvs.into_iter().next() {
+            Some(leader) => (oldest.header.unwrap_or_default(), leader),
+            None => {
+                let revision = oldest.header.unwrap_or_default().revision;
+                let Some(first) = first_put(s, queue, revision).await? else {
+                    continue;
+                };
+                first
+            }
         };
         // After a broken watch, the leader may still be the same.
         if leader != shown {
@@ -84,6 +83,7 @@ async fn observe(s: &Connected, queue: &KeyQueue) -> Outcome {
             start_revision: header.revision + 1,
             ..WatchCreateRequest::default()
         };
+        // A put is a new value of this leader. A deletion ends the watch, and the next leader is looked up.
         watch_until(s, changes, |response| {
             for event in response.events {
                 let is_put = event.r#type() == EventType::Put;
@@ -116,11 +116,12 @@ async fn first_put(
     watch_until(s, puts, |response| {
         let header = response.header.unwrap_or_default();
         let mut events = response.events.into_iter();
-        let leader = events.find(|event| event.r#type() == EventType::Put);
-        Ok(leader.and_then(|event| event.kv).map(|leader| {
-            let revision = leader.mod_revision;
-            (ResponseHeader { revision, ..header }, leader)
-        }))
+        let put = events.find(|event| event.r#type() == EventType::Put);
+        let Some(leader) = put.and_then(|event| event.kv) else {
+            return Ok(None);
+        };
+        let revision = leader.mod_revision;
+        Ok(Some((ResponseHeader { revision, ..header }, leader)))
     })
     .await
 }

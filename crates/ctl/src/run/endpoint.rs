@@ -65,24 +65,25 @@ async fn connect(s: &Connected, endpoint: &str) -> Outcome<Client> {
     client.map_err(|e| Failure::new(exit_status::BAD_CONNECTION, e.to_string()))
 }
 
-/// Checks all endpoints. With `--liveness`, a member that runs need not serve.
+/// Runs `endpoint health`. With `--liveness`, a failed check is excused if the member still accepts connections.
 pub(super) async fn health(mut invocation: Invocation) -> Outcome {
     // This also sets the flags from the environment.
     let prepared = invocation.prepare().await;
     let flags = &invocation.flags;
-    let addresses = flags.bool("liveness").then(|| liveness::addresses(flags));
+    let liveness_addresses = flags.bool("liveness").then(|| liveness::addresses(flags));
     let check = async {
         let (settings, printer) = prepared?;
         check_all(invocation.connect_with(settings, printer).await?).await
     };
     let checked = check.await;
-    match addresses {
-        Some(addresses) if checked.is_err() && liveness::is_listening(&addresses).await => {
-            print_error("the member is running, but does not pass the health check");
-            Ok(())
-        }
-        _ => checked,
+    if checked.is_err()
+        && let Some(addresses) = liveness_addresses
+        && liveness::is_listening(&addresses).await
+    {
+        print_error("the member is running, but does not pass the health check");
+        return Ok(());
     }
+    checked
 }
 
 /// Checks all endpoints in parallel, and prints them in the order of their responses. Fails if any is unhealthy.
@@ -114,13 +115,13 @@ async fn check_all(s: Connected) -> Outcome {
     print(&s.printer.endpoint_health(&answers)?);
     let unhealthy: Vec<&EndpointResult<Health>> = answers
         .iter()
-        .filter(|at| !at.response.error.is_empty())
+        .filter(|result| !result.response.error.is_empty())
         .collect();
     if s.printer.format == Format::Simple {
-        for at in &unhealthy {
+        for result in &unhealthy {
             print_error(&format!(
                 "{} is unhealthy: failed to commit proposal: {}",
-                at.endpoint, at.response.error
+                result.endpoint, result.response.error
             ));
         }
     }
@@ -321,8 +322,8 @@ pub(super) async fn move_leader(invocation: Invocation) -> Outcome {
             )
             .await;
         let answer = answer.map_err(super::invocation::to_failure)?;
-        let leader = answer.header.map_or(0, |h| h.member_id);
-        if leader != answer.leader {
+        let member_id = answer.header.map_or(0, |header| header.member_id);
+        if member_id != answer.leader {
             continue;
         }
         let request = MoveLeaderRequest { target_id: target };
@@ -335,7 +336,7 @@ pub(super) async fn move_leader(invocation: Invocation) -> Outcome {
             )
             .await;
         let moved = moved.map_err(super::invocation::to_failure)?;
-        print(&s.printer.move_leader(leader, target, &moved)?);
+        print(&s.printer.move_leader(member_id, target, &moved)?);
         return Ok(());
     }
     let given = s.settings.endpoints.join(" ");

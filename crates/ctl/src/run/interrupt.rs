@@ -52,7 +52,9 @@ impl Interrupt {
         let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
         let ignored = mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok());
         let is_ignored = |kind: &SignalKind| match ignored {
-            Some(mask) => mask >> (kind.as_raw_value() - 1) & 1 == 1,
+            // Signal 1 is the lowest bit.
+            Some(mask) => mask & (1 << (kind.as_raw_value() - 1)) != 0,
+            // Without the mask, SIGHUP is left alone, so that `nohup` keeps working.
             None => *kind == SignalKind::hangup(),
         };
         let kinds = [

@@ -106,7 +106,7 @@ impl Invocation {
     /// Fails if a name or a new password is not UTF-8. The API cannot carry it, and with replacement characters it would
     /// stand for another one.
     fn check_names(&self) -> Outcome {
-        let names = match self.chosen.command().action {
+        let name_count = match self.chosen.command().action {
             Some(
                 Action::UserAdd
                 | Action::UserDelete
@@ -125,7 +125,7 @@ impl Invocation {
             _ => 0,
         };
         let password = self.flags.bytes("new-user-password");
-        let mut texts = self.args.iter().take(names).chain([&password]);
+        let mut texts = self.args.iter().take(name_count).chain([&password]);
         if texts.any(|text| str::from_utf8(text).is_err()) {
             return Err(Failure::bad_args("names and passwords must be UTF-8"));
         }
@@ -174,31 +174,28 @@ impl Invocation {
     /// Source: etcd v3.7.1 etcdctl/ctlv3/command/global.go `endpointsFromCmd`.
     async fn endpoints(&self, resolver: &Resolver) -> Outcome<Vec<String>> {
         let domain = self.flags.string("discovery-srv");
-        let mut found = Vec::new();
+        let mut discovered = Vec::new();
         if !domain.is_empty() {
             let name = self.flags.string("discovery-srv-name");
-            let endpoints = client_endpoints(resolver, &domain, &name).await;
-            found = endpoints.map_err(|error| Failure::error(error.to_string()))?;
+            let lookup = client_endpoints(resolver, &domain, &name).await;
+            discovered = lookup.map_err(|error| Failure::error(error.to_string()))?;
         }
-        found.retain(|endpoint| {
-            let is_ignored =
-                endpoint.starts_with("http://") && !self.flags.bool("insecure-discovery");
-            if is_ignored {
+        let mut endpoints = Vec::new();
+        for endpoint in discovered {
+            if endpoint.starts_with("http://") && !self.flags.bool("insecure-discovery") {
                 print_error(&format!(
                     "ignoring discovered insecure endpoint {endpoint:?}"
                 ));
+            } else {
+                endpoints.push(endpoint);
             }
-            !is_ignored
-        });
-        if found.is_empty() {
-            let given = self.flags.list("endpoints");
-            found.extend(
-                given
-                    .iter()
-                    .map(|endpoint| strip_credentials(endpoint.trim())),
-            );
         }
-        Ok(found)
+        if endpoints.is_empty() {
+            for endpoint in self.flags.list("endpoints") {
+                endpoints.push(strip_credentials(endpoint.trim()));
+            }
+        }
+        Ok(endpoints)
     }
 
     /// Returns the TLS options that the flags select.
@@ -277,11 +274,15 @@ pub(crate) fn password_credentials(
     given: String,
     prompt: &str,
 ) -> Outcome<Option<Credentials>> {
-    let (name, password) = match user.split_once(':') {
-        _ if user.is_empty() => return Ok(None),
-        _ if !given.is_empty() => (user, given),
-        Some((name, password)) => (name.to_owned(), password.to_owned()),
-        None => (user, ask_secret(prompt)?),
+    if user.is_empty() {
+        return Ok(None);
+    }
+    let (name, password) = if !given.is_empty() {
+        (user, given)
+    } else if let Some((name, password)) = user.split_once(':') {
+        (name.to_owned(), password.to_owned())
+    } else {
+        (user, ask_secret(prompt)?)
     };
     Ok(Some(Credentials::Password { name, password }))
 }
@@ -299,12 +300,14 @@ pub(crate) fn to_failure(error: CallError) -> Failure {
 
 /// Returns an endpoint without the user name and password of its URL. They have no effect, and must not appear in logs.
 pub(super) fn strip_credentials(endpoint: &str) -> String {
-    match (endpoint.find("//"), endpoint.rfind('@')) {
-        (Some(slashes), Some(at)) if slashes < at && !endpoint.starts_with("unix") => {
-            format!("{}{}", &endpoint[..slashes + 2], &endpoint[at + 1..])
-        }
-        _ => endpoint.to_owned(),
+    // In the path of a Unix socket, `@` is an ordinary character.
+    if !endpoint.starts_with("unix")
+        && let Some((scheme, after_scheme)) = endpoint.split_once("//")
+        && let Some((_, address)) = after_scheme.rsplit_once('@')
+    {
+        return format!("{scheme}//{address}");
     }
+    endpoint.to_owned()
 }
 
 /// Returns a flag's value for `--debug`, without its secrets.
@@ -326,15 +329,16 @@ fn redacted_value(flags: &Flags, name: &str) -> String {
     }
 }
 
+/// Returns a flag's value as text, or an empty text if the command does not have the flag.
 fn value_text(flags: &Flags, name: &str) -> String {
-    let flag = |kind| match kind {
-        Kind::Bool => flags.bool(name).to_string(),
-        Kind::Int => flags.int(name).to_string(),
-        Kind::Text => flags.string(name),
-        Kind::Duration => crate::go::duration::format(flags.duration(name)),
-        Kind::List => format!("[{}]", flags.list(name).join(",")),
-    };
-    flags.kind(name).map(flag).unwrap_or_default()
+    match flags.kind(name) {
+        Some(Kind::Bool) => flags.bool(name).to_string(),
+        Some(Kind::Int) => flags.int(name).to_string(),
+        Some(Kind::Text) => flags.string(name),
+        Some(Kind::Duration) => crate::go::duration::format(flags.duration(name)),
+        Some(Kind::List) => format!("[{}]", flags.list(name).join(",")),
+        None => String::new(),
+    }
 }
 
 #[cfg(test)]

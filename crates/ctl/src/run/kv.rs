@@ -23,16 +23,14 @@ pub(super) async fn get(invocation: Invocation) -> Outcome {
         s.call("KV/Range", request, deadline, RetryPolicy::Repeatable)
             .await?
     };
-    for kv in answer.kvs.iter_mut().filter(|_| s.flags.bool("decode")) {
-        let value = Value::new(
-            &kv.key,
-            &kv.value,
-            kv.mod_revision,
-            super::insight::extras(&s),
-            &Limits::NONE,
-        );
-        if value.format == quorate_console::Format::Kubernetes || value.has_hidden_data {
-            kv.value = value.text.trim_end_matches('\n').to_owned().into();
+    if s.flags.bool("decode") {
+        for kv in &mut answer.kvs {
+            let extras = super::insight::extras(&s);
+            let value = Value::new(&kv.key, &kv.value, kv.mod_revision, extras, &Limits::NONE);
+            // Other values are printed as they are stored.
+            if value.format == quorate_console::Format::Kubernetes || value.has_hidden_data {
+                kv.value = value.text.trim_end_matches('\n').to_owned().into();
+            }
         }
     }
     let mut printer = s.printer;
@@ -73,11 +71,9 @@ async fn stream(
         whole.header = part.header.or(whole.header);
         whole.kvs.extend(part.kvs);
         whole.more |= part.more;
-        whole.count = if part.count == 0 {
-            whole.count
-        } else {
-            part.count
-        };
+        if part.count != 0 {
+            whole.count = part.count;
+        }
     }
     Ok(whole)
 }

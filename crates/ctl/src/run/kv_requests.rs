@@ -186,7 +186,7 @@ pub(crate) fn put(flags: &Flags, args: &[Vec<u8>]) -> Outcome<PutRequest> {
 
 /// Returns the request of `del`. Pauses before deleting a range if `--range` is not set.
 pub(crate) async fn delete(flags: &Flags, args: &[Vec<u8>]) -> Outcome<DeleteRangeRequest> {
-    let (Some(key), 1..=2) = (args.first(), args.len()) else {
+    let ([key] | [key, _]) = args else {
         let text = "del command needs one argument as key and an optional argument as range_end";
         return Err(Failure::bad_args(text));
     };
@@ -194,7 +194,9 @@ pub(crate) async fn delete(flags: &Flags, args: &[Vec<u8>]) -> Outcome<DeleteRan
         return Err(Failure::bad_args(PREFIX_AND_FROM_KEY));
     }
     let (first, range_end) = key_and_range_end(flags, key, args.get(1))?;
-    if let Some(end) = args.get(1).filter(|_| !flags.bool("range")) {
+    if let Some(end) = args.get(1)
+        && !flags.bool("range")
+    {
         print_error(&format!(
             "Warning: Keys between {} and {} will be deleted. Please interrupt the command within next 2 seconds to cancel. \
              You can provide `--range` flag to avoid the delay.",

@@ -10,7 +10,8 @@ use tokio::sync::mpsc;
 use tokio::task::JoinError;
 
 use super::Invocation;
-use super::renewal::{Lease, LeaseEnd, Validity};
+use super::invocation::Connected;
+use super::renewal::{Lease, LeaseEnd, Renewal, Validity};
 use crate::failure::{Failure, Outcome, exit_status};
 use crate::print::Format;
 use crate::terminal::{print, try_print};
@@ -114,6 +115,7 @@ pub(super) async fn list(invocation: Invocation) -> Outcome {
     Ok(())
 }
 
+/// Runs `lease keep-alive`: renews a lease until it expires or is revoked, or only once with `--once`.
 pub(super) async fn keep_alive(invocation: Invocation) -> Outcome {
     let id = lease_id(
         &invocation.args,
@@ -130,32 +132,7 @@ pub(super) async fn keep_alive(invocation: Invocation) -> Outcome {
             return Err(Failure::new(exit_status::BAD_CONNECTION, NOT_FOUND));
         }
         Err(end) => end,
-        Ok(first) => {
-            // Another thread prints, so that the lease stays alive while nobody reads the output.
-            let (sender, mut lines) = mpsc::channel::<Outcome<Vec<u8>>>(UNPRINTED_MAX);
-            let mut printing = tokio::task::spawn_blocking(move || {
-                if let Some(first) = lines.blocking_recv() {
-                    try_print(&first?)?;
-                }
-                // A terminal that is closed later, or a disk that fills, must not end the lease.
-                let mut printed = Ok(());
-                while let Some(line) = lines.blocking_recv() {
-                    printed = printed.and(try_print(&line?));
-                }
-                printed
-            });
-            let show = |response| drop(sender.try_send(s.printer.lease_keep_alive(&response)));
-            let joined = |result: Result<Outcome, JoinError>| {
-                result.map_err(|e| Failure::error(e.to_string()))?
-            };
-            let end = tokio::select! {
-                end = lease.keep_alive(first, Validity::end, show) => end,
-                failed = &mut printing => return joined(failed),
-            };
-            drop(sender);
-            joined(printing.await)?;
-            end
-        }
+        Ok(first) => renew_and_print(&s, &lease, first).await?,
     };
     if let LeaseEnd::Refused(error) = end {
         return Err(bad_connection(error));
@@ -164,4 +141,36 @@ pub(super) async fn keep_alive(invocation: Invocation) -> Outcome {
         print(format!("lease {id:016x} expired or revoked.\n").as_bytes());
     }
     Ok(())
+}
+
+/// Keeps a lease alive after its `first` renewal, and prints each response. Returns how the lease ended.
+async fn renew_and_print(s: &Connected, lease: &Lease<'_>, first: Renewal) -> Outcome<LeaseEnd> {
+    // Another thread prints, so that the lease stays alive while nobody reads the output.
+    let (sender, lines) = mpsc::channel(UNPRINTED_MAX);
+    let mut printing = tokio::task::spawn_blocking(move || print_lines(lines));
+    let show = |response| drop(sender.try_send(s.printer.lease_keep_alive(&response)));
+    let join_failure = |error: JoinError| Failure::error(error.to_string());
+    let end = tokio::select! {
+        end = lease.keep_alive(first, Validity::end, show) => end,
+        printed = &mut printing => {
+            let printed = printed.map_err(join_failure)?;
+            return Err(printed.expect_err("only a failure ends the printing while its sender exists"));
+        }
+    };
+    drop(sender);
+    printing.await.map_err(join_failure)??;
+    Ok(end)
+}
+
+/// Prints lines until the sender is dropped. Only the first line fails at once if it cannot be written. A later write
+/// error is returned at the end, because a closed terminal or a full disk must not end the lease.
+fn print_lines(mut lines: mpsc::Receiver<Outcome<Vec<u8>>>) -> Outcome {
+    if let Some(first) = lines.blocking_recv() {
+        try_print(&first?)?;
+    }
+    let mut printed = Ok(());
+    while let Some(line) = lines.blocking_recv() {
+        printed = printed.and(try_print(&line?));
+    }
+    printed
 }

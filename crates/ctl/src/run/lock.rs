@@ -79,27 +79,34 @@ async fn run_while_locked(s: &Connected, mut held: Holder<'_>, command: &[Vec<u8
             let pid = Pid::from_child(&child);
             tokio::select! {
                 biased;
-                status = tokio::task::spawn_blocking(move || child.wait()) => status.map_err(io::Error::other).flatten(),
+                waited = tokio::task::spawn_blocking(move || child.wait()) => {
+                    waited.map_err(io::Error::other).flatten()
+                }
                 loss = held.hold() => {
+                    // The command may take the lease's margin to stop, but must be gone before the lease can expire.
                     let validity = held.validity();
                     let kill_at = validity.end().min(Instant::now() + validity.margin());
-                    return Err(if process_tree::stop(pid, kill_at).await {
-                        lost(loss, "the command was stopped")
+                    let consequence = if process_tree::stop(pid, kill_at).await {
+                        "the command was stopped"
                     } else {
-                        lost(loss, "the command could not be stopped and may still be running")
-                    });
+                        "the command could not be stopped and may still be running"
+                    };
+                    return Err(lost(loss, consequence));
                 }
             }
         }
     };
-    // A release is of use until the lease expires.
+    // A release is useful until the lease expires, even if that is after the command timeout.
     let deadline = s
         .deadline()
         .map(|deadline| deadline.max(held.validity().end()));
-    match held.release(deadline).await {
-        Ok(Err(loss)) => Err(lost(loss, "the command ran to completion")),
-        released => to_outcome(&command[0], status).and(released.map(drop)),
+    let released = held.release(deadline).await;
+    if let Ok(Err(loss)) = released {
+        return Err(lost(loss, "the command ran to completion"));
     }
+    // A failure of the command takes precedence over a failed release.
+    to_outcome(&command[0], status)?;
+    released.map(drop)
 }
 
 /// Returns the command with `ETCD_LOCK_KEY` and `ETCD_LOCK_REV`, unless this program's environment has them.
@@ -129,6 +136,7 @@ fn to_outcome(program: &[u8], status: io::Result<ExitStatus>) -> Outcome {
             Err(Failure::error(text))
         }
         Err(error) => {
+            // Go's text is in lower case, and lacks the error number.
             let text = error.to_string().to_ascii_lowercase();
             let text = text.split(" (os error").next().unwrap_or(&text);
             let program = String::from_utf8_lossy(program);

@@ -59,6 +59,7 @@ pub(super) fn peer_urls(invocation: &Invocation) -> Outcome<Vec<String>> {
     Ok(urls.split(',').map(str::to_owned).collect())
 }
 
+/// Runs `member add`. In the simple format, also prints the settings with which to start the new member.
 pub(super) async fn add(invocation: Invocation) -> Outcome {
     match invocation.args.len() {
         0 => return Err(Failure::bad_args("member name not provided")),
@@ -224,6 +225,7 @@ pub(super) async fn promote(invocation: Invocation) -> Outcome {
     print_member_change(&s, header, &answer, line)
 }
 
+/// Runs `downgrade enable`, `cancel` or `validate`, as `action` says.
 pub(super) async fn downgrade(invocation: Invocation, action: Action) -> Outcome {
     let (what, action) = match action {
         Action::DowngradeEnable => ("enable", DowngradeAction::Enable),

@@ -33,6 +33,7 @@ use crate::terminal::try_print;
 /// Time between two lines with the number of copied keys.
 const COUNT_INTERVAL: Duration = Duration::from_secs(30);
 
+/// Runs `make-mirror` until it fails, and prints the number of copied keys at intervals.
 pub(super) async fn make_mirror(invocation: Invocation) -> Outcome {
     if invocation.args.len() != 1 {
         return Err(Failure::bad_args(
@@ -40,29 +41,30 @@ pub(super) async fn make_mirror(invocation: Invocation) -> Outcome {
         ));
     }
     let prefix = invocation.flags.bytes("prefix");
-    let given = invocation.flags.bytes("dest-prefix");
-    let dest_prefix = match (invocation.flags.bool("no-dest-prefix"), given.is_empty()) {
-        (true, false) => {
-            return Err(Failure::bad_args(
-                "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one",
-            ));
-        }
-        (false, true) => prefix.clone(),
-        _ => given,
-    };
+    let mut dest_prefix = invocation.flags.bytes("dest-prefix");
+    let strips_prefix = invocation.flags.bool("no-dest-prefix");
+    if strips_prefix && !dest_prefix.is_empty() {
+        return Err(Failure::bad_args(
+            "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one",
+        ));
+    }
+    if !strips_prefix && dest_prefix.is_empty() {
+        dest_prefix = prefix.clone();
+    }
     let source = invocation.connect().await?;
+    let txn_ops_max = match usize::try_from(source.flags.int("max-txn-ops")) {
+        Ok(0) | Err(_) => usize::MAX,
+        Ok(ops) => ops,
+    };
     let mirror = Mirror {
         destination: destination(&source).await?,
-        txn_ops_max: usize::try_from(source.flags.int("max-txn-ops"))
-            .ok()
-            .filter(|ops| *ops > 0)
-            .unwrap_or(usize::MAX),
+        txn_ops_max,
         source,
         prefix,
         dest_prefix,
         copied: Cell::new(0),
     };
-    let count = async {
+    let print_counts = async {
         loop {
             tokio::time::sleep(COUNT_INTERVAL).await;
             // A closed terminal or a full disk must not end the mirror.
@@ -71,7 +73,7 @@ pub(super) async fn make_mirror(invocation: Invocation) -> Outcome {
     };
     let Err(failure) = tokio::select! {
         failed = mirror.run() => failed,
-        never = count => never,
+        never = print_counts => never,
     };
     Err(failure)
 }
@@ -140,9 +142,10 @@ impl Mirror {
     ) -> Outcome<Infallible> {
         let mut is_copying = true;
         loop {
-            // Changes come first, since the source keeps them only until its next compaction.
-            let due = if is_copying { queue.len() } else { 1 };
-            for _ in 0..due {
+            // Changes come first, since the source keeps them only until its next compaction. During the copy, only those
+            // that are already queued are written. After it, the loop waits for each batch.
+            let batch_count = if is_copying { queue.len() } else { 1 };
+            for _ in 0..batch_count {
                 let mut batch = queue.recv().await.expect("the reader never ends")?;
                 batch.events.retain(|event| copy.admit(event));
                 for events in batch.events.chunk_by(|a, b| revision(a) == revision(b)) {
@@ -203,11 +206,7 @@ impl Mirror {
     }
 
     fn dest_key(&self, key: &[u8]) -> Bytes {
-        [
-            &self.dest_prefix,
-            key.strip_prefix(&self.prefix[..]).unwrap_or(key),
-        ]
-        .concat()
-        .into()
+        let suffix = key.strip_prefix(&self.prefix[..]).unwrap_or(key);
+        [&self.dest_prefix, suffix].concat().into()
     }
 }

@@ -77,11 +77,11 @@ pub(crate) fn main(program: &'static str, args: &[Vec<u8>]) -> Outcome {
         }
     };
     let mut flags = Flags::new(chosen.flags());
-    let parsed = flags.parse(&chosen.args);
-    let left = match parsed
-        .and_then(|left| check_usage(&chosen, program, &flags, left).map_err(ParseError::Bad))
-    {
-        Ok(left) => left,
+    let parsed = flags.parse(&chosen.args).and_then(|positional| {
+        check_usage(&chosen, program, &flags, positional).map_err(ParseError::Bad)
+    });
+    let positional = match parsed {
+        Ok(positional) => positional,
         Err(ParseError::Help) => return show_help(&chosen, program),
         Err(ParseError::Bad(text)) => {
             print_error(&format!("Error: {text}\n{}", help::usage(&chosen, program)));
@@ -93,9 +93,9 @@ pub(crate) fn main(program: &'static str, args: &[Vec<u8>]) -> Outcome {
     }
     let text = match chosen.command().action {
         None => return show_help(&chosen, program),
-        Some(Action::Help) => return help_on(program, &left),
+        Some(Action::Help) => return help_on(program, &positional),
         Some(Action::Options) => help::options(),
-        Some(Action::Completion) => completion::script(program, &left[0]).unwrap_or_default(),
+        Some(Action::Completion) => completion::script(program, &positional[0]).unwrap_or_default(),
         Some(Action::Version) => format!(
             "{} version: {ETCD_VERSION}\nAPI version: {API_VERSION}\n",
             if is_etcdutl(&chosen) {
@@ -104,7 +104,7 @@ pub(crate) fn main(program: &'static str, args: &[Vec<u8>]) -> Outcome {
                 "etcdctl"
             }
         ),
-        Some(action) => return run_action(action, Invocation::new(chosen, flags, left)),
+        Some(action) => return run_action(action, Invocation::new(chosen, flags, positional)),
     };
     print(text.as_bytes());
     Ok(())
@@ -224,78 +224,77 @@ fn block_on(command: impl Future<Output = Outcome>) -> Outcome {
 
 /// Runs a command that connects to a cluster or an archive. Does nothing for other commands.
 async fn run(action: Action, invocation: Invocation) -> Outcome {
-    let s = invocation;
     match action {
-        Action::Get => kv::get(s).await,
-        Action::Put => kv::put(s).await,
-        Action::Del => kv::del(s).await,
-        Action::Compaction => kv::compaction(s).await,
-        Action::Txn => txn::txn(s).await,
-        Action::Watch => watch::watch(s).await,
-        Action::Lock => lock::lock(s).await,
-        Action::Elect => elect::elect(s).await,
-        Action::LeaseGrant => lease::grant(s).await,
-        Action::LeaseRevoke => lease::revoke(s).await,
-        Action::LeaseTimeToLive => lease::time_to_live(s).await,
-        Action::LeaseList => lease::list(s).await,
-        Action::LeaseKeepAlive => lease::keep_alive(s).await,
-        Action::AlarmList => alarm::list(s).await,
-        Action::AlarmDisarm => alarm::disarm(s).await,
-        Action::EndpointHealth => endpoint::health(s).await,
-        Action::EndpointStatus => endpoint::status(s).await,
-        Action::EndpointHashKv => endpoint::hash_kv(s).await,
-        Action::Defrag => endpoint::defrag(s).await,
-        Action::MoveLeader => endpoint::move_leader(s).await,
+        Action::Get => kv::get(invocation).await,
+        Action::Put => kv::put(invocation).await,
+        Action::Del => kv::del(invocation).await,
+        Action::Compaction => kv::compaction(invocation).await,
+        Action::Txn => txn::txn(invocation).await,
+        Action::Watch => watch::watch(invocation).await,
+        Action::Lock => lock::lock(invocation).await,
+        Action::Elect => elect::elect(invocation).await,
+        Action::LeaseGrant => lease::grant(invocation).await,
+        Action::LeaseRevoke => lease::revoke(invocation).await,
+        Action::LeaseTimeToLive => lease::time_to_live(invocation).await,
+        Action::LeaseList => lease::list(invocation).await,
+        Action::LeaseKeepAlive => lease::keep_alive(invocation).await,
+        Action::AlarmList => alarm::list(invocation).await,
+        Action::AlarmDisarm => alarm::disarm(invocation).await,
+        Action::EndpointHealth => endpoint::health(invocation).await,
+        Action::EndpointStatus => endpoint::status(invocation).await,
+        Action::EndpointHashKv => endpoint::hash_kv(invocation).await,
+        Action::Defrag => endpoint::defrag(invocation).await,
+        Action::MoveLeader => endpoint::move_leader(invocation).await,
         Action::DowngradeCancel | Action::DowngradeEnable | Action::DowngradeValidate => {
-            member::downgrade(s, action).await
+            member::downgrade(invocation, action).await
         }
-        Action::SnapshotSave => snapshot::save(s).await,
-        Action::MemberList => member::list(s).await,
-        Action::MemberAdd => member::add(s).await,
-        Action::MemberRemove => member::remove(s).await,
-        Action::MemberUpdate => member::update(s).await,
-        Action::MemberPromote => member::promote(s).await,
-        Action::AuthEnable => auth::enable(s).await,
-        Action::AuthDisable => auth::disable(s).await,
-        Action::AuthStatus => auth::status(s).await,
-        Action::UserAdd => user::add(s).await,
-        Action::UserDelete => user::delete(s).await,
-        Action::UserGet => user::get(s).await,
-        Action::UserList => user::list(s).await,
-        Action::UserPasswd => user::passwd(s).await,
-        Action::UserGrantRole => user::grant_role(s).await,
-        Action::UserRevokeRole => user::revoke_role(s).await,
-        Action::V2Export => v2::export(s).await,
-        Action::V2Import => v2::import(s).await,
-        Action::RoleAdd => role::add(s).await,
-        Action::RoleDelete => role::delete(s).await,
-        Action::RoleGet => role::get(s).await,
-        Action::RoleList => role::list(s).await,
-        Action::RoleGrantPermission => role::grant_permission(s).await,
-        Action::RoleRevokePermission => role::revoke_permission(s).await,
-        Action::MakeMirror => mirror::make_mirror(s).await,
-        Action::CheckPerf => check::perf(s).await,
-        Action::CheckDatascale => check::datascale(s).await,
-        Action::Top => top::top(s).await,
-        Action::Du => insight::du(s).await,
-        Action::Export => transfer::export(s).await,
-        Action::Import => transfer::import(s).await,
-        Action::Slow => insight::slow(s).await,
-        Action::Events => insight::events(s).await,
-        Action::History => insight::history(s).await,
-        Action::Console => insight::console(s).await,
-        Action::Doctor => doctor::doctor(s).await,
-        Action::Scrub => scrub::scrub(s).await,
-        Action::ShadowPromote => shadow::promote(s).await,
-        Action::ShadowStatus => shadow::status(s).await,
-        Action::MemberPrune => prune::prune(s).await,
-        Action::MemberReplace => replace::replace(s).await,
-        Action::Rollback => rollback::rollback(s).await,
+        Action::SnapshotSave => snapshot::save(invocation).await,
+        Action::MemberList => member::list(invocation).await,
+        Action::MemberAdd => member::add(invocation).await,
+        Action::MemberRemove => member::remove(invocation).await,
+        Action::MemberUpdate => member::update(invocation).await,
+        Action::MemberPromote => member::promote(invocation).await,
+        Action::AuthEnable => auth::enable(invocation).await,
+        Action::AuthDisable => auth::disable(invocation).await,
+        Action::AuthStatus => auth::status(invocation).await,
+        Action::UserAdd => user::add(invocation).await,
+        Action::UserDelete => user::delete(invocation).await,
+        Action::UserGet => user::get(invocation).await,
+        Action::UserList => user::list(invocation).await,
+        Action::UserPasswd => user::passwd(invocation).await,
+        Action::UserGrantRole => user::grant_role(invocation).await,
+        Action::UserRevokeRole => user::revoke_role(invocation).await,
+        Action::V2Export => v2::export(invocation).await,
+        Action::V2Import => v2::import(invocation).await,
+        Action::RoleAdd => role::add(invocation).await,
+        Action::RoleDelete => role::delete(invocation).await,
+        Action::RoleGet => role::get(invocation).await,
+        Action::RoleList => role::list(invocation).await,
+        Action::RoleGrantPermission => role::grant_permission(invocation).await,
+        Action::RoleRevokePermission => role::revoke_permission(invocation).await,
+        Action::MakeMirror => mirror::make_mirror(invocation).await,
+        Action::CheckPerf => check::perf(invocation).await,
+        Action::CheckDatascale => check::datascale(invocation).await,
+        Action::Top => top::top(invocation).await,
+        Action::Du => insight::du(invocation).await,
+        Action::Export => transfer::export(invocation).await,
+        Action::Import => transfer::import(invocation).await,
+        Action::Slow => insight::slow(invocation).await,
+        Action::Events => insight::events(invocation).await,
+        Action::History => insight::history(invocation).await,
+        Action::Console => insight::console(invocation).await,
+        Action::Doctor => doctor::doctor(invocation).await,
+        Action::Scrub => scrub::scrub(invocation).await,
+        Action::ShadowPromote => shadow::promote(invocation).await,
+        Action::ShadowStatus => shadow::status(invocation).await,
+        Action::MemberPrune => prune::prune(invocation).await,
+        Action::MemberReplace => replace::replace(invocation).await,
+        Action::Rollback => rollback::rollback(invocation).await,
         Action::BackupDelete
         | Action::BackupList
         | Action::BackupRestore
         | Action::BackupStatus
-        | Action::BackupVerify => backup::run(s, action).await,
+        | Action::BackupVerify => backup::run(invocation, action).await,
         Action::Completion
         | Action::DataDropEtcd
         | Action::DataExportLog

@@ -62,11 +62,10 @@ pub(super) fn defrag_with_log(flags: &Flags) -> Outcome {
 /// Source: etcd v3.7.1 `etcdutl/etcdutl/hashkv_command.go`.
 pub(super) fn hash_kv(invocation: &Invocation) -> Outcome {
     let printer = Printer::new(&invocation.flags.string("write-out"), false)?;
-    let hash = hash_of_file(
-        Path::new(OsStr::from_bytes(&invocation.args[0])),
-        &invocation.flags,
-    );
-    print(&printer.file_hash(&hash.map_err(|error| Failure::error(error.to_string()))?)?);
+    let path = Path::new(OsStr::from_bytes(&invocation.args[0]));
+    let hash =
+        hash_of_file(path, &invocation.flags).map_err(|error| Failure::error(error.to_string()))?;
+    print(&printer.file_hash(&hash)?);
     Ok(())
 }
 
@@ -87,7 +86,10 @@ fn defragment(flags: &Flags) -> Outcome<(String, String)> {
     let database = database_of(flags);
     let disk = match disk_for_owner_of(&database) {
         Some(disk) => disk,
-        None => check_owner(&database).map(|()| data::disk())?,
+        None => {
+            check_owner(&database)?;
+            data::disk()
+        }
     };
     let run = || -> AnyResult<()> {
         if let Some(dirs) = etcd_directories(flags) {
@@ -95,16 +97,12 @@ fn defragment(flags: &Flags) -> Outcome<(String, String)> {
         }
         let backend = open_data_dir(&disk, flags)?;
         match backend.defragment(DefragmentOptions::default())?.run() {
-            Err(quorate_backend::Error::Io { source, .. })
-                if matches!(
-                    source.kind(),
-                    io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
-                ) =>
-            {
-                Ok(backend.shrink()?)
-            }
-            copied => Ok(copied.map(drop)?),
+            Ok(_) => {}
+            // Without free space for a copy, the file is shrunk in place.
+            Err(error) if is_out_of_space(&error) => backend.shrink()?,
+            Err(error) => return Err(error.into()),
         }
+        Ok(())
     };
     run().map_err(|error| {
         Failure::error(format!("Failed to defragment etcd data[{dir}] ({error})"))
@@ -112,21 +110,30 @@ fn defragment(flags: &Flags) -> Outcome<(String, String)> {
     Ok((dir, duration::format(begun.elapsed())))
 }
 
+fn is_out_of_space(error: &quorate_backend::Error) -> bool {
+    let quorate_backend::Error::Io { source, .. } = error else {
+        return false;
+    };
+    matches!(
+        source.kind(),
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+    )
+}
+
 /// Returns the hash of the key history up to `--rev` in a backup, a database file or a data directory.
 fn hash_of_file(path: &Path, flags: &Flags) -> AnyResult<HashKv> {
     let path = database_path(path)?;
     check_exists(&path)?;
+    // Opening a database may write to it. These writes do not reach the file.
     let view: Arc<dyn Disk> = Arc::new(CopyOnWriteDisk::new(Arc::new(RealDisk)));
     let backend = match ImageReader::open(&RealDisk, &path) {
         Ok(image) => load_image(&image, &path)?,
-        Err(not_an_image) => {
-            open(&view, &path, flags).map_err(|error| -> Box<dyn std::error::Error> {
-                match error {
-                    quorate_backend::Error::ForeignFile { .. } => not_an_image.into(),
-                    error => explain(error),
-                }
-            })?
-        }
+        Err(not_an_image) => match open(&view, &path, flags) {
+            Ok(backend) => backend,
+            // The file is not a Quorate database either, so the error about etcd's format is more useful.
+            Err(quorate_backend::Error::ForeignFile { .. }) => return Err(not_an_image.into()),
+            Err(error) => return Err(explain(error)),
+        },
     };
     let (store, _) = Store::restore(&backend, quorate_mvcc::Options::default())?;
     store
@@ -141,20 +148,21 @@ fn hash_of_file(path: &Path, flags: &Flags) -> AnyResult<HashKv> {
         })
 }
 
-/// Returns the database file that `path` means: the one in it if `path` is a data directory, Quorate's database if it is
-/// a missing `db` file of etcd next to that; otherwise `path` itself.
+/// Returns the database file that `path` refers to. `path` is a file or a data directory.
 fn database_path(path: &Path) -> AnyResult<PathBuf> {
-    let dirs = Directories::new(path, None);
+    if path.is_dir() {
+        let dirs = Directories::new(path, None);
+        if is_etcds(&dirs) {
+            return Ok(dirs.database(Format::Etcd));
+        }
+        return Ok(dirs.find_database(&RealDisk)?);
+    }
+    // A script may name etcd's file `db` in a directory that only has Quorate's database.
     let sibling = path.with_file_name(BACKEND_FILE);
-    Ok(if path.is_dir() && is_etcds(&dirs) {
-        dirs.database(Format::Etcd)
-    } else if path.is_dir() {
-        dirs.find_database(&RealDisk)?
-    } else if path.ends_with("db") && !path.exists() && sibling.exists() {
-        sibling
-    } else {
-        path.to_owned()
-    })
+    if path.ends_with("db") && !path.exists() && sibling.exists() {
+        return Ok(sibling);
+    }
+    Ok(path.to_owned())
 }
 
 /// Returns the path of the database in `--data-dir`, in either format.
@@ -178,8 +186,9 @@ fn is_etcds(dirs: &Directories) -> bool {
     !has(Format::Quorate) && has(Format::Etcd)
 }
 
-/// Loads the image at `path` into a temporary database, so that the hash is computed by the same code as in a member. That
-/// lies in `TMPDIR`, or else beside the image or in shared memory, which even a read-only container has.
+/// Loads the image at `path` into a temporary database, so that it is read by the same code as in a member.
+///
+/// The database is created in `TMPDIR`, or else beside the image or in shared memory, which even a read-only container has.
 pub(super) fn load_image(image: &ImageReader, path: &Path) -> AnyResult<Backend> {
     let create_in = |parent: &Path| {
         tempfile::Builder::new()
@@ -187,8 +196,10 @@ pub(super) fn load_image(image: &ImageReader, path: &Path) -> AnyResult<Backend>
             .tempdir_in(parent)
     };
     let dir = create_in(&std::env::temp_dir()).or_else(|error| {
-        let others = path.parent().into_iter().chain([Path::new("/dev/shm")]);
-        others.flat_map(create_in).next().ok_or(error)
+        let mut fallbacks = path.parent().into_iter().chain([Path::new("/dev/shm")]);
+        fallbacks
+            .find_map(|parent| create_in(parent).ok())
+            .ok_or(error)
     })?;
     let backend = Backend::open(
         Arc::new(RealDisk),
@@ -229,15 +240,16 @@ fn target_version(text: &str) -> Result<Version, String> {
 fn set_storage_version(flags: &Flags, target: Version) -> AnyResult<()> {
     let backend = open_data_dir(&data::disk(), flags)?;
     let current = match backend.read()?.get(Table::Meta, STORAGE_VERSION_KEY)? {
-        Some(stored) => target_version(
-            String::from_utf8_lossy(&stored)
-                .rsplit_once('.')
-                .unwrap_or_default()
-                .0,
-        )?,
+        Some(stored) => {
+            // It is stored as `X.Y.0`.
+            let stored = String::from_utf8_lossy(&stored);
+            let (major_minor, _) = stored.rsplit_once('.').unwrap_or_default();
+            target_version(major_minor)?
+        }
         None => VERSION_MIN,
     };
-    let text = format!("{}.{}", target.0, target.1);
+    let (major, minor) = target;
+    let text = format!("{major}.{minor}");
     if current == target {
         log::write(
             "info",
@@ -247,7 +259,9 @@ fn set_storage_version(flags: &Flags, target: Version) -> AnyResult<()> {
         return Ok(());
     }
     let refusal = migration_error(current, target);
-    if let Some(error) = refusal.as_ref().filter(|_| !flags.bool("force")) {
+    if let Some(error) = &refusal
+        && !flags.bool("force")
+    {
         return Err(format!("cannot create migration plan: {error}").into());
     }
     let mut txn = backend.maintenance()?;
@@ -276,18 +290,24 @@ fn set_storage_version(flags: &Flags, target: Version) -> AnyResult<()> {
 ///
 /// Source: etcd v3.7.1 `server/storage/schema/migration.go` `newPlan`.
 fn migration_error(current: Version, target: Version) -> Option<String> {
-    if current.0 != target.0 {
+    let (current_major, _) = current;
+    let (target_major, _) = target;
+    if current_major != target_major {
         return Some("changing major storage version is not supported".to_owned());
     }
+    // The error names the first unsupported version on the way from `current` to `target`.
     let (major, minor) = if current > VERSION_MAX {
         current
+    } else if target > VERSION_MAX {
+        let (major, minor) = VERSION_MAX;
+        (major, minor + 1)
     } else {
-        (VERSION_MAX.0, VERSION_MAX.1 + 1)
+        return None;
     };
-    (current.max(target) > VERSION_MAX)
-        .then(|| format!("version \"{major}.{minor}.0\" is not supported"))
+    Some(format!("version \"{major}.{minor}.0\" is not supported"))
 }
 
+/// Opens the database in `--data-dir`. Fails if the directory is still in etcd's format.
 fn open_data_dir(disk: &Arc<dyn Disk>, flags: &Flags) -> AnyResult<Backend> {
     let dir = file_flag(flags, "data-dir").unwrap_or_default();
     check_is_not_inside(&dir)?;
@@ -323,14 +343,11 @@ fn open(
     let may_wait =
         || flags.kind("timeout").is_some() && (timeout.is_zero() || begun.elapsed() < timeout);
     loop {
-        match Backend::open(
-            Arc::clone(disk),
-            path,
-            Options {
-                create: false,
-                ..Options::default()
-            },
-        ) {
+        let options = Options {
+            create: false,
+            ..Options::default()
+        };
+        match Backend::open(Arc::clone(disk), path, options) {
             Err(quorate_backend::Error::Locked { .. }) if may_wait() => {
                 std::thread::sleep(LOCK_POLL_INTERVAL)
             }

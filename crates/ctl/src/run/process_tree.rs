@@ -52,28 +52,36 @@ fn freeze(tree: &mut Vec<Pid>) {
 
 /// Sends a signal to each process. Returns false if that is not permitted for one of them.
 fn send(tree: &[Pid], signal: Signal) -> bool {
-    let refusals = tree
-        .iter()
-        .filter(|pid| kill_process(**pid, signal) == Err(Errno::PERM));
-    refusals.count() == 0
+    let mut is_permitted = true;
+    for &pid in tree {
+        if kill_process(pid, signal) == Err(Errno::PERM) {
+            is_permitted = false;
+        }
+    }
+    is_permitted
 }
 
 /// Adds the children of the processes. Returns true if there were new ones.
 fn add_children(tree: &mut Vec<Pid>) -> bool {
-    let known = tree.len();
-    for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
-        let number = entry
-            .file_name()
-            .to_str()
-            .and_then(|name| name.parse().ok());
-        if let Some(pid) = number.and_then(Pid::from_raw)
+    let Ok(entries) = fs::read_dir("/proc") else {
+        return false;
+    };
+    let len_before = tree.len();
+    for entry in entries.flatten() {
+        let name = entry.file_name();
+        if let Some(pid) = name.to_str().and_then(parse_pid)
             && !tree.contains(&pid)
-            && state_and_parent(pid).is_some_and(|(_, parent)| tree.contains(&parent))
+            && let Some((_, parent)) = state_and_parent(pid)
+            && tree.contains(&parent)
         {
             tree.push(pid);
         }
     }
-    tree.len() > known
+    tree.len() > len_before
+}
+
+fn parse_pid(text: &str) -> Option<Pid> {
+    Pid::from_raw(text.parse().ok()?)
 }
 
 fn is_running(pid: Pid) -> bool {
@@ -83,12 +91,16 @@ fn is_running(pid: Pid) -> bool {
     }
 }
 
+/// Returns the state letter and the parent of a process, or `None` if they cannot be read.
+///
 /// Source: proc_pid_stat(5).
 fn state_and_parent(pid: Pid) -> Option<(char, Pid)> {
     let stat = fs::read(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()?;
     let stat = String::from_utf8_lossy(&stat);
     // The name of the program comes first, in parentheses, and may contain any character.
-    let mut fields = stat.rsplit_once(") ")?.1.split(' ');
+    let (_, after_name) = stat.rsplit_once(") ")?;
+    let mut fields = after_name.split(' ');
     let state = fields.next()?.chars().next()?;
-    Some((state, Pid::from_raw(fields.next()?.parse().ok()?)?))
+    let parent = parse_pid(fields.next()?)?;
+    Some((state, parent))
 }

@@ -38,19 +38,15 @@ pub(super) async fn prune(invocation: Invocation) -> Outcome {
     }
     let urls = peer_urls(&invocation)?;
     let voters_max = invocation.flags.int("max-voters").unsigned_abs();
-    let staying = usize::try_from(voters_max).unwrap_or(usize::MAX);
+    let staying_count = usize::try_from(voters_max).unwrap_or(usize::MAX);
+    // `--metrics-urls` lists the staying members first, and then the leaving ones in the order of `--peer-urls`.
     let metrics_urls = invocation.flags.string("metrics-urls");
-    let peer_urls = std::iter::repeat_n(None, staying)
-        .chain(urls.iter().map(Some))
-        .chain(std::iter::repeat(None));
-    let members = metrics_urls
-        .split(',')
-        .filter(|url| !url.is_empty())
-        .zip(peer_urls);
-    if may_skip(
-        &join_all(members.map(|(metrics, peer)| state_at(metrics, peer))).await,
-        staying,
-    ) {
+    let metrics_urls = metrics_urls.split(',').filter(|url| !url.is_empty());
+    let probes = metrics_urls.enumerate().map(|(position, metrics_url)| {
+        let leaving_position = position.checked_sub(staying_count);
+        state_at(metrics_url, leaving_position.and_then(|at| urls.get(at)))
+    });
+    if may_skip(&join_all(probes).await, staying_count) {
         print_error(
             "No member was removed: according to --metrics-urls, there are no extra members or the cluster is down.",
         );
@@ -61,7 +57,8 @@ pub(super) async fn prune(invocation: Invocation) -> Outcome {
     let (leaving, staying): (Vec<_>, Vec<_>) =
         members.partition(|member| member.peer_ur_ls.iter().any(|url| urls.contains(url)));
     let voters = staying.iter().filter(|member| !member.is_learner).count() as u64;
-    if (1..voters).contains(&voters_max) {
+    // A `--max-voters` of 0 means no limit.
+    if voters_max > 0 && voters > voters_max {
         return Err(Failure::error(format!(
             "{voters} voters would remain, more than {voters_max}; compare the URLs with `member list`"
         )));
@@ -98,7 +95,8 @@ fn may_skip(states: &[State], staying: usize) -> bool {
     states.iter().all(keeps_quorum)
 }
 
-/// The peer URL reveals a member that runs without this metrics URL.
+/// Returns the state of the member at a metrics URL. If nothing listens there, `peer_url` is tried, which reveals a
+/// member that runs without this metrics URL.
 async fn state_at(metrics_url: &str, peer_url: Option<&String>) -> State {
     let settings = Settings::default();
     let request = http_get_response(&settings, metrics_url, "/metrics", None, METRICS_BYTES_MAX);
@@ -118,6 +116,7 @@ async fn state_at(metrics_url: &str, peer_url: Option<&String>) -> State {
     }
 }
 
+/// Returns the state of a member that has responded with these metrics.
 fn state_of(metrics: &Metrics) -> State {
     let is_set = |name| metrics.value(name) > Some(0.0);
     match metrics.series("etcd_network_known_peers").count() {

@@ -117,9 +117,8 @@ impl<'a> Lease<'a> {
         while let Some(validity) = self.validity() {
             show(last.response);
             tokio::time::sleep_until(validity.sent + validity.ttl / 3).await;
-            last = match tokio::time::timeout_at(limit(validity), self.renew(Some(last.stream)))
-                .await
-            {
+            let renewal = self.renew(Some(last.stream));
+            last = match tokio::time::timeout_at(limit(validity), renewal).await {
                 Ok(Ok(renewal)) => renewal,
                 Ok(Err(end)) => return end,
                 Err(_) => break,
@@ -132,14 +131,16 @@ impl<'a> Lease<'a> {
 
     /// Renews the lease, on `stream` if that still works.
     async fn renew(&self, mut stream: Option<Stream>) -> Result<Renewal, LeaseEnd> {
-        let delay = self
-            .validity()
-            .map_or(HEDGE_DELAY_MAX, |last| HEDGE_DELAY_MAX.min(last.ttl / 6));
+        let delay = match self.validity() {
+            Some(last) => HEDGE_DELAY_MAX.min(last.ttl / 6),
+            None => HEDGE_DELAY_MAX,
+        };
         loop {
             let renewal = retry::hedge(self.client, delay, || {
                 self.send_until_answered(stream.take())
             });
             let renewal = renewal.await.map_err(LeaseEnd::Refused)?;
+            // The server reports an unknown lease as a TTL that is not positive.
             let Ok(ttl_s @ 1..) = u64::try_from(renewal.response.ttl) else {
                 return Err(LeaseEnd::NotFound);
             };

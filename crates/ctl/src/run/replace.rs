@@ -19,9 +19,9 @@ use crate::metrics::fetch_metrics;
 use crate::terminal::{print, print_error};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Time for which a change is repeated that the cluster refuses because of young connections or an election.
-const PATIENCE: Duration = Duration::from_secs(30);
-const PASSING_REFUSALS: [&str; 4] = [
+/// Time for which a change is retried that the cluster refuses because of recent connections or an election.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+const TRANSIENT_REFUSALS: [&str; 4] = [
     "etcdserver: unhealthy cluster",
     "etcdserver: can only promote a learner member which is in sync with leader",
     "etcdserver: no leader",
@@ -36,6 +36,7 @@ fn describe(step: Step) -> &'static str {
     }
 }
 
+/// Runs `member replace`: prints the remaining steps, asks for confirmation if anything looks unintended, and runs them.
 pub(super) async fn replace(invocation: Invocation) -> Outcome {
     let id = member_id(&invocation)?;
     let urls = peer_urls(&invocation)?;
@@ -65,27 +66,29 @@ pub(super) async fn replace(invocation: Invocation) -> Outcome {
     for (number, step) in (1..).zip(&steps) {
         print(format!("{number}. {}\n", describe(*step)).as_bytes());
     }
-    let mut doubts = Vec::from_iter(doubt_about_pair(&s, id, old, new).await);
+    let mut warnings = Vec::from_iter(warning_about_pair(&s, id, old, new).await);
     if old.is_some() && !is_alive && is_active_peer(&s, id).await {
-        doubts.push(format!("Member {id:x} is unreachable from here but still connected to the cluster. It would be removed first."));
+        warnings.push(format!("Member {id:x} is unreachable from here but still connected to the cluster. It would be removed first."));
     }
     if new.is_none() && members.iter().any(|m| m.is_learner && m.id != id) {
-        doubts.push(
+        warnings.push(
             "The cluster already has a learner. Adding another fails unless --max-learners allows it."
                 .to_owned(),
         );
     }
     if s.flags.bool("dry-run") {
-        doubts.iter().for_each(|doubt| print_error(doubt));
+        warnings.iter().for_each(|warning| print_error(warning));
         return Ok(());
     }
-    if !doubts.is_empty() {
-        confirm(&s.flags, &format!("{} Continue?", doubts.join(" "))).await?;
+    if !warnings.is_empty() {
+        confirm(&s.flags, &format!("{} Continue?", warnings.join(" "))).await?;
     }
     let mut new_id = new.map_or(0, |new| new.id);
-    let name = old
-        .map(|old| old.name.as_str())
-        .filter(|name| !name.is_empty() && !is_alive);
+    // The new member takes over the name of an old one that no longer runs.
+    let name = match old {
+        Some(old) if !is_alive && !old.name.is_empty() => Some(old.name.as_str()),
+        _ => None,
+    };
     for step in steps {
         match step {
             Step::Add => new_id = add(&s, &urls, name).await?,
@@ -97,8 +100,9 @@ pub(super) async fn replace(invocation: Invocation) -> Outcome {
     Ok(())
 }
 
-/// Describes a state that an interrupted run may leave, but a typing error too.
-async fn doubt_about_pair(
+/// Returns a warning if the old and the new member are in a state that an interrupted run may leave, but that may also
+/// mean a mistyped ID or URL.
+async fn warning_about_pair(
     s: &Connected,
     id: u64,
     old: Option<&pb::Member>,
@@ -110,7 +114,7 @@ async fn doubt_about_pair(
             Some(format!("Voter {:x} already uses these peer URLs.", new.id))
         }
         (None, Some(new)) if new.is_learner && !new.client_ur_ls.is_empty() => {
-            // Other learners refuse this call.
+            // Only a read replica serves this call; other learners refuse it.
             let request = pb::MemberListRequest { linearizable: true };
             let list: Result<pb::MemberListResponse, _> =
                 call_member(s, new, "Cluster/MemberList", request).await;
@@ -147,10 +151,12 @@ async fn add(s: &Connected, urls: &[String], name: Option<&str>) -> Outcome<u64>
     Ok(id)
 }
 
+/// Waits until the learner has started and caught up, and promotes it.
 async fn promote(s: &Connected, id: u64) -> Outcome {
     print_error(&format!(
         "Waiting for {id:x}. If interrupted, run the same command again."
     ));
+    // The cluster's commit index in the previous round, which the learner must have applied.
     let mut committed = u64::MAX;
     loop {
         let members = list(s).await?;
@@ -161,19 +167,21 @@ async fn promote(s: &Connected, id: u64) -> Outcome {
         if !learner.is_learner {
             return Ok(());
         }
-        // The leader's own check allows a lag of a tenth of the log. It has to do if the learner's client port is out of reach.
-        let status = status_of(s, learner).await;
-        if !learner.client_ur_ls.is_empty()
-            && status.is_none_or(|status| status.raft_applied_index >= committed)
-        {
-            let promoted =
+        let has_started = !learner.client_ur_ls.is_empty();
+        let has_caught_up = match status_of(s, learner).await {
+            Some(status) => status.raft_applied_index >= committed,
+            // If its client port is unreachable, the leader's own check must do, which allows a lag of a tenth of the log.
+            None => true,
+        };
+        if has_started && has_caught_up {
+            let promoted: Outcome<pb::MemberPromoteResponse> =
                 change(s, "Cluster/MemberPromote", pb::MemberPromoteRequest { id }).await;
-            return match promoted {
-                Ok(pb::MemberPromoteResponse { .. }) => Ok(()),
-                // With `--join` it has asked for that itself.
-                Err(_) if list(s).await?.iter().any(|m| m.id == id && !m.is_learner) => Ok(()),
-                Err(failure) => Err(failure),
+            let Err(failure) = promoted else {
+                return Ok(());
             };
+            // A member that was started with `--join` may have promoted itself.
+            let is_voter = list(s).await?.iter().any(|m| m.id == id && !m.is_learner);
+            return if is_voter { Ok(()) } else { Err(failure) };
         }
         let status: pb::StatusResponse =
             change(s, "Maintenance/Status", pb::StatusRequest {}).await?;
@@ -182,18 +190,21 @@ async fn promote(s: &Connected, id: u64) -> Outcome {
     }
 }
 
+/// Removes the member `id`. If it leads, first transfers the leadership to `successor`, or else to another voter.
 async fn remove(s: &Connected, id: u64, successor: u64) -> Outcome {
     let members = list(s).await?;
-    let heirs = members
+    let other_voters = members
         .iter()
         .filter(|member| member.id != id && !member.is_learner);
+    let transferee = other_voters.max_by_key(|member| member.id == successor);
     if let Some(old) = members.iter().find(|member| member.id == id)
-        && status_of(s, old)
-            .await
-            .is_some_and(|status| status.leader == id)
-        && let Some(heir) = heirs.max_by_key(|member| member.id == successor)
+        && let Some(status) = status_of(s, old).await
+        && status.leader == id
+        && let Some(transferee) = transferee
     {
-        let request = pb::MoveLeaderRequest { target_id: heir.id };
+        let request = pb::MoveLeaderRequest {
+            target_id: transferee.id,
+        };
         let moved: Result<pb::MoveLeaderResponse, _> =
             call_member(s, old, "Maintenance/MoveLeader", request).await;
         moved.map_err(to_failure)?;
@@ -207,23 +218,21 @@ async fn list(s: &Connected) -> Outcome<Vec<pb::Member>> {
     Ok(member_list(s, true).await?.members)
 }
 
-/// Calls a method, and repeats it for a while if the cluster has refused it for a passing reason.
+/// Calls a method, and retries it for [`RETRY_TIMEOUT`] while the cluster refuses it for a transient reason.
 async fn change<Q, A>(s: &Connected, method: &str, request: Q) -> Outcome<A>
 where
     Q: Message + Clone + 'static,
     A: Message + Default + 'static,
 {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + RETRY_TIMEOUT;
+    let is_transient = |error: &CallError| TRANSIENT_REFUSALS.iter().any(|text| error.is(text));
     loop {
-        match s
+        let result = s
             .client
             .call(method, &request, s.deadline(), RetryPolicy::NonRepeatable)
-            .await
-        {
-            Err(error)
-                if PASSING_REFUSALS.iter().any(|text| error.is(text))
-                    && Instant::now() < deadline =>
-            {
+            .await;
+        match result {
+            Err(error) if is_transient(&error) && Instant::now() < deadline => {
                 sleep(POLL_INTERVAL).await;
             }
             result => return result.map_err(to_failure),
@@ -233,7 +242,9 @@ where
 
 /// Returns the status of a member, if it is that member which responds at its client URLs.
 async fn status_of(s: &Connected, member: &pb::Member) -> Option<pb::StatusResponse> {
-    member.client_ur_ls.first()?;
+    if member.client_ur_ls.is_empty() {
+        return None;
+    }
     let status: pb::StatusResponse =
         call_member(s, member, "Maintenance/Status", pb::StatusRequest {})
             .await
@@ -241,6 +252,7 @@ async fn status_of(s: &Connected, member: &pb::Member) -> Option<pb::StatusRespo
     (status.header?.member_id == member.id).then_some(status)
 }
 
+/// Calls a method at the first client URL of `member`.
 async fn call_member<Q, A>(
     s: &Connected,
     member: &pb::Member,

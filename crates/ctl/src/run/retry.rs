@@ -16,13 +16,14 @@ const ATTEMPTS_MAX: usize = 8;
 /// Prepares the client for another attempt after `error`: moves on to the next endpoint if the server was not reached, and logs
 /// in if the token is stale. Fails if the server has refused the call for another reason, or refuses the login.
 pub(super) async fn recover(client: &Client, error: CallError) -> Result<(), CallError> {
-    let error = match &error {
+    // After a stale token, only an error of the login remains to be handled.
+    let remaining_error = match &error {
         CallError::Status(status) if client.is_stale_token(status.message()) => {
             client.log_in(None).await.err()
         }
         _ => Some(error),
     };
-    match error {
+    match remaining_error {
         None => {}
         Some(CallError::Status(status)) if is_unreached(&status) => client.drop_channel(),
         Some(error) => return Err(error),

@@ -172,51 +172,39 @@ fn revoked_line(role: &[u8], key: &[u8], end: &[u8]) -> Vec<u8> {
 }
 
 /// Returns the key and range end of a permission, from `args` (key and optional end), `--prefix` and `--from-key`. An
-/// empty key is replaced by the zero byte.
+/// empty key is replaced by the zero byte, and its end argument is ignored.
 fn permission_range(flags: &Flags, args: &[Vec<u8>]) -> Outcome<(Vec<u8>, Vec<u8>)> {
     let prefix = flags.bool("prefix");
     let from_key = flags.bool("from-key");
     let key = &args[0];
-    if key.is_empty() {
-        let end = if prefix || from_key {
-            FROM_KEY.to_vec()
-        } else {
-            Vec::new()
-        };
-        return check_not_prefix_and_from_key(prefix && from_key)
-            .map(|()| (FROM_KEY.to_vec(), end));
-    }
-    let end = match args.get(1) {
-        Some(_) if prefix => {
+    let given_end = if key.is_empty() { None } else { args.get(1) };
+    if let Some(end) = given_end {
+        if prefix {
             return Err(Failure::bad_args(
                 "unexpected endkey argument with --prefix flag",
             ));
         }
-        Some(_) if from_key => {
+        if from_key {
             return Err(Failure::bad_args(
                 "unexpected endkey argument with --from-key flag",
             ));
         }
-        Some(end) => end.clone(),
-        None => {
-            check_not_prefix_and_from_key(prefix && from_key)?;
-            match (prefix, from_key) {
-                (true, _) => prefix_end(key),
-                (_, true) => FROM_KEY.to_vec(),
-                _ => Vec::new(),
-            }
-        }
-    };
-    Ok((key.clone(), end))
-}
-
-fn check_not_prefix_and_from_key(both: bool) -> Outcome {
-    if both {
+        return Ok((key.clone(), end.clone()));
+    }
+    if prefix && from_key {
         return Err(Failure::bad_args(
             "--from-key and --prefix flags are mutually exclusive",
         ));
     }
-    Ok(())
+    let end = if from_key || (prefix && key.is_empty()) {
+        FROM_KEY.to_vec()
+    } else if prefix {
+        prefix_end(key)
+    } else {
+        Vec::new()
+    };
+    let key = if key.is_empty() { FROM_KEY } else { key };
+    Ok((key.to_vec(), end))
 }
 
 #[cfg(test)]

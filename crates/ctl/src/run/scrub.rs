@@ -14,42 +14,39 @@ use crate::terminal::{escape_line, print, print_error, show_progress};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
+/// Runs `scrub`. Fails at the end if any member found damage or could not be scrubbed.
 pub(super) async fn scrub(invocation: Invocation) -> Outcome {
     let s = invocation.connect().await?;
-    let mut is_sound = true;
+    let mut has_failed = false;
     for endpoint in endpoints(&s).await? {
         let name = escape_line(&endpoint);
-        let ended = scrub_member(&s, &endpoint).await;
+        let result = scrub_member(&s, &endpoint).await;
         show_progress("");
-        match ended {
+        match result {
             Ok(None) => print(
                 format!("{name}: skipped, because it runs etcd or an older Quorate release\n")
                     .as_bytes(),
             ),
             Ok(Some(status)) if status.findings.is_empty() => {
-                print(
-                    format!(
-                        "{name}: read {} and found no damage\n",
-                        humanized(status.read_bytes)
-                    )
-                    .as_bytes(),
-                );
+                let read = humanized(status.read_bytes);
+                print(format!("{name}: read {read} and found no damage\n").as_bytes());
             }
             Ok(Some(status)) => {
-                is_sound = false;
+                has_failed = true;
                 for finding in &status.findings {
                     print(format!("{name}: {}\n", escape_line(finding)).as_bytes());
                 }
             }
             Err(error) => {
-                is_sound = false;
+                has_failed = true;
                 print_error(&format!("Failed to scrub {name} ({error})"));
             }
         }
     }
-    is_sound
-        .then_some(())
-        .ok_or(Failure::silent(exit_status::ERROR))
+    if has_failed {
+        return Err(Failure::silent(exit_status::ERROR));
+    }
+    Ok(())
 }
 
 /// Begins a round, unless one runs, and waits for its end. Returns `None` if the member has no scrubber.
@@ -67,23 +64,23 @@ async fn scrub_member(s: &Connected, endpoint: &str) -> Result<Option<ScrubStatu
             .await
             .map_err(failed)?
             .unwrap_or_default();
-        match status.is_busy {
-            false if status.ended_ms == first.ended_ms => {
+        if !status.is_busy {
+            // An idle scrubber without a new end time has not finished the round.
+            if status.ended_ms == first.ended_ms {
                 return Err("the member restarted during the scrub".to_owned());
             }
-            false => return Ok(Some(status)),
-            true => {
-                let read = humanized(status.read_bytes);
-                let total = humanized(status.total_bytes);
-                show_progress(&format!(
-                    "{}: {read} of at most {total}",
-                    escape_line(endpoint)
-                ));
-            }
+            return Ok(Some(status));
         }
+        let read = humanized(status.read_bytes);
+        let total = humanized(status.total_bytes);
+        show_progress(&format!(
+            "{}: {read} of at most {total}",
+            escape_line(endpoint)
+        ));
     }
 }
 
+/// Returns the state of a member's scrubber, or `None` if it has none. If `begins`, also asks it to begin a round.
 async fn ask(
     s: &Connected,
     client: &Client,

@@ -38,9 +38,10 @@ pub(super) async fn status(invocation: Invocation) -> Outcome {
     }
 }
 
+/// Runs `shadow promote`, and waits until the member has restarted as an ordinary one.
 pub(super) async fn promote(invocation: Invocation) -> Outcome {
     let s = connect(invocation).await?;
-    // A member that is out of reach is reported as early as by any command.
+    // This call reports an unreachable member after the normal timeout, not `PROMOTE_TIMEOUT`.
     let status = ask_status(&s, s.deadline()).await.map_err(failure)?;
     let deadline = match s.flags.is_given("command-timeout") {
         true => s.deadline(),
@@ -93,7 +94,7 @@ fn failure(error: CallError) -> Failure {
 async fn wait_for_restart(s: &Connected, deadline: Deadline) -> Outcome {
     while deadline.is_none_or(|deadline| Instant::now() < deadline) {
         match ask_status(s, deadline).await {
-            // It may also refuse the caller now, if the promotion has brought the source's users.
+            // An ordinary member refuses this method. It may also refuse the caller, since it now has the source's users.
             Err(CallError::Status(status)) if REFUSALS.contains(&i32::from(status.code())) => {
                 return Ok(());
             }
@@ -112,18 +113,18 @@ async fn wait_for_restart(s: &Connected, deadline: Deadline) -> Outcome {
 
 /// Returns a time in whole seconds, or in milliseconds if it is short.
 fn span(ms: u64) -> String {
-    duration::format(Duration::from_millis(if ms < 10_000 {
-        ms
-    } else {
-        ms / 1_000 * 1_000
-    }))
+    let shown_ms = if ms < 10_000 { ms } else { ms / 1_000 * 1_000 };
+    duration::format(Duration::from_millis(shown_ms))
 }
 
+/// Returns the output of `shadow status`: a labelled line for each value that is known.
 fn describe(status: &ShadowStatusResponse) -> String {
     let source = status.source_endpoints.join(",");
     let quota = status.quota_bytes;
-    let version = Some(&status.source_version).filter(|version| !version.is_empty());
-    let version = version.map_or_else(String::new, |version| format!(", version {version}"));
+    let version = match &status.source_version[..] {
+        "" => String::new(),
+        version => format!(", version {version}"),
+    };
     let cluster = format!("{source} (cluster {:x}{version})", status.source_cluster_id);
     let cause = match &status.state[..] {
         "following" => "last failure:",
@@ -135,20 +136,19 @@ fn describe(status: &ShadowStatusResponse) -> String {
         ("source:", cluster),
     ];
     lines.extend(figures(status));
-    if (1..status.database_bytes).contains(&quota) {
+    if quota > 0 && status.database_bytes > quota {
         let problem = format!(
             "the data exceeds --quota-backend-bytes, which is {}",
             humanized(quota)
         );
         lines.push(("problem:", problem));
     }
-    lines.extend(
-        status
-            .lacks_passwords
-            .then(|| ("problem:", SHADOW_LACKS_PASSWORDS.to_owned())),
-    );
-    let errors = status.source_errors.iter();
-    lines.extend(errors.map(|error| ("source error:", error.clone())));
+    if status.lacks_passwords {
+        lines.push(("problem:", SHADOW_LACKS_PASSWORDS.to_owned()));
+    }
+    for error in &status.source_errors {
+        lines.push(("source error:", error.clone()));
+    }
     let mut text = String::new();
     for (name, value) in lines.iter().filter(|(_, value)| !value.is_empty()) {
         let _ = writeln!(text, "{name:<15}{}", escape_line(value));
@@ -162,47 +162,51 @@ fn describe(status: &ShadowStatusResponse) -> String {
 /// Returns the figures of a shadow, each with its name. One that is not known is empty.
 fn figures(status: &ShadowStatusResponse) -> [(&'static str, String); 6] {
     let ago = |unix_ms| span(status.now_unix_ms.saturating_sub(unix_ms));
-    let if_heard = |text| Some(text).filter(|_| status.source_revision > 0);
-    let both = |own: String, source: String| {
-        own + &if_heard(format!("; the source has {source}")).unwrap_or_default()
-    };
-    let since = status.since_unix_ms;
-    let copies = status.copies;
+    let is_source_known = status.source_revision > 0;
     let since = format!(
-        "{}, {} ago (snapshots: {copies})",
-        moment::format(since),
-        ago(since)
-    );
-    let revision = both(
-        status.revision.to_string(),
-        status.source_revision.to_string(),
+        "{}, {} ago (snapshots: {})",
+        moment::format(status.since_unix_ms),
+        ago(status.since_unix_ms),
+        status.copies
     );
     let lag = format!(
         "in sync with the source as of {} ago",
         ago(status.complete_unix_ms)
     );
-    let compared = status.compared_revision;
-    let time = ago(status.compared_unix_ms);
-    let hashes = match (status.compared_unix_ms, status.comparisons) {
-        (0, _) => "not compared yet".to_owned(),
-        (_, count) => format!("equal at revision {compared}, {time} ago (comparisons: {count})"),
+    let hashes = match status.compared_unix_ms {
+        0 => "not compared yet".to_owned(),
+        compared_ms => format!(
+            "equal at revision {}, {} ago (comparisons: {})",
+            status.compared_revision,
+            ago(compared_ms),
+            status.comparisons
+        ),
     };
-    let size = both(
-        humanized(status.database_bytes),
-        humanized(status.source_database_bytes),
-    );
-    let peak = status.peak_revisions_per_second;
-    let rate = if_heard(format!("up to {peak} revisions per second"));
+    let mut revision = status.revision.to_string();
+    let mut size = humanized(status.database_bytes);
+    let mut rate = String::new();
+    if is_source_known {
+        revision += &format!("; the source has {}", status.source_revision);
+        size += &format!(
+            "; the source has {}",
+            humanized(status.source_database_bytes)
+        );
+        rate = format!(
+            "up to {} revisions per second",
+            status.peak_revisions_per_second
+        );
+    }
     [
         ("since:", since),
         ("revision:", revision),
         ("lag:", lag),
         ("hashes:", hashes),
         ("size in use:", size),
-        ("write rate:", rate.unwrap_or_default()),
+        ("write rate:", rate),
     ]
 }
 
+/// Returns the output of `shadow promote`. A forced promotion is recognized by its raised revision.
 fn describe_promotion(promoted: ShadowPromoteResponse) -> String {
     let copied = promoted.copied_revision;
     let revision = promoted.revision;

@@ -37,6 +37,7 @@ static REQUESTS: Command = Command {
     action: None,
 };
 
+/// Runs `txn`: reads a transaction from standard input, and prints its result.
 pub(super) async fn txn(invocation: Invocation) -> Outcome {
     if !invocation.args.is_empty() {
         return Err(Failure::bad_args("txn command does not accept argument"));
@@ -87,6 +88,7 @@ impl Reader {
         }
     }
 
+    /// Reads the comparisons and both lists of requests. Unless they are typed, also rejects text after them.
     async fn transaction(&mut self) -> Outcome<TxnRequest> {
         let mut txn = TxnRequest::default();
         self.prompt("compares:");
@@ -96,11 +98,11 @@ impl Reader {
         self.prompt("success requests (get, put, del):");
         txn.success = self.requests().await?;
         self.prompt("failure requests (get, put, del):");
-        let number = self.number + 1;
+        let failure_line = self.number + 1;
         txn.failure = self.requests().await?;
         if txn.compare.is_empty() && txn.success.is_empty() && !txn.failure.is_empty() {
             return Err(Failure::invalid_input(format!(
-                "line {number}: the request can never run: requests after two empty lines run only if a comparison fails, and there are no comparisons"
+                "line {failure_line}: the request can never run: requests after two empty lines run only if a comparison fails, and there are no comparisons"
             )));
         }
         if !self.is_typed
@@ -139,7 +141,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Returns the next line, or `None` at the end of the section.
+    /// Returns the next line, or `None` at the end of the section. The end of the input also ends a section, but is an error
+    /// on a terminal or before the first line.
     async fn next_in_section(&mut self) -> Outcome<Option<Line>> {
         match self.next().await? {
             None if self.is_typed || self.number == 0 => Err(Failure::invalid_input("EOF")),
@@ -151,16 +154,16 @@ impl Reader {
     async fn next(&mut self) -> Outcome<Option<Line>> {
         let line = self.lines.recv().await.transpose();
         let line = line.map_err(|error| Failure::invalid_input(error.to_string()))?;
-        Ok(line.map(|Line { number, text }| {
-            self.number = number;
-            Line {
-                number,
-                text: text.trim_ascii().to_vec(),
-            }
-        }))
+        let Some(Line { number, text }) = line else {
+            return Ok(None);
+        };
+        self.number = number;
+        let text = text.trim_ascii().to_vec();
+        Ok(Some(Line { number, text }))
     }
 }
 
+/// Parses a line with a `put`, `get` or `del` and its flags.
 async fn parse_request(line: &Line) -> Outcome<Request> {
     let shown = String::from_utf8_lossy(&line.text);
     let words = split_words(&line.text).map_err(|failure| line.locate(failure))?;

@@ -21,6 +21,7 @@ fn check_arg_count(invocation: &Invocation, count: usize, complaint: &str) -> Ou
     Err(Failure::bad_args(complaint))
 }
 
+/// Runs `user add`. The password comes from `--new-user-password`, from the argument `name:password`, or from a prompt.
 pub(super) async fn add(invocation: Invocation) -> Outcome {
     check_arg_count(
         &invocation,

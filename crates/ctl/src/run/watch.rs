@@ -27,6 +27,7 @@ use crate::terminal::{print_error, print_or_end};
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 const FUTURE: &str = "etcdserver: mvcc: required revision is a future revision";
 
+/// Runs `watch`. Without `--interactive`, it ends with an error when the server cancels the watch.
 pub(super) async fn watch(invocation: Invocation) -> Outcome {
     let environment = Environment::read()?;
     if invocation.flags.bool("interactive") {
@@ -156,9 +157,9 @@ impl<'a> Watches<'a> {
         while self.stream.is_none() {
             let (sender, requests) = mpsc::channel(STREAM_QUEUE_MAX.max(self.params.len() + 1));
             self.unconfirmed = self.params.keys().copied().collect();
-            for (id, plan) in &self.params {
+            for (id, params) in &self.params {
                 let request = WatchRequest {
-                    request_union: Some(create(*id, plan)),
+                    request_union: Some(create(*id, params)),
                 };
                 sender
                     .try_send(request)
@@ -200,38 +201,40 @@ impl<'a> Watches<'a> {
             return Ok(());
         };
         let text = refusal.to_string();
-        for plan in std::mem::take(&mut self.params).into_values() {
-            let ended = WatchOutput {
+        for params in std::mem::take(&mut self.params).into_values() {
+            let cancellation = WatchOutput {
                 canceled: true,
                 ..WatchOutput::default()
             };
-            self.show(&ended, Some(&text), &plan.exec)?;
+            self.show(&cancellation, Some(&text), &params.exec)?;
         }
         Ok(())
     }
 
     /// Handles a confirmation, or prints a response and advances its watches' resume revision. Removes cancelled watches.
     fn handle_response(&mut self, answer: WatchResponse) -> Outcome {
-        let revision = answer.header.as_ref().map_or(0, |h| h.revision);
+        let revision = answer.header.as_ref().map_or(0, |header| header.revision);
         if answer.created {
             let id = self.unconfirmed.pop_front().unwrap_or(answer.watch_id);
             if answer.canceled || answer.watch_id < 0 {
                 return self.handle_rejected(id, &answer.cancel_reason);
             }
-            let params = self.params.get_mut(&id).filter(|p| p.revision == 0);
-            if let Some(plan) = params {
-                plan.revision = revision + 1;
+            // A watch without a start revision must resume where it began if the stream breaks.
+            if let Some(params) = self.params.get_mut(&id)
+                && params.revision == 0
+            {
+                params.revision = revision + 1;
             }
             return Ok(());
         }
-        let is_progress =
-            answer.events.is_empty() && !answer.canceled && answer.compact_revision == 0;
+        let canceled = answer.canceled || answer.compact_revision != 0;
+        let is_progress = answer.events.is_empty() && !canceled;
         let ids: Vec<i64> = match answer.watch_id {
+            // The response to a progress request applies to all watches.
             -1 if is_progress => self.params.keys().copied().collect(),
             id => vec![id],
         };
         let reason = cancel_text(&answer);
-        let canceled = answer.canceled || answer.compact_revision != 0;
         let output = WatchOutput {
             events: (!canceled).then_some(answer.events),
             header: answer.header,
@@ -239,16 +242,15 @@ impl<'a> Watches<'a> {
             canceled,
             cancel_reason: answer.cancel_reason,
         };
+        let last_event = output.events.as_ref().and_then(|events| events.last());
+        let last_kv = last_event.and_then(|event| event.kv.as_ref());
+        let seen_revision = last_kv.map_or(revision, |kv| kv.mod_revision);
         for id in ids {
-            let Some(plan) = self.params.get_mut(&id) else {
+            let Some(params) = self.params.get_mut(&id) else {
                 continue;
             };
-            let last = output.events.iter().flatten().next_back();
-            let last = last
-                .and_then(|event| event.kv.as_ref())
-                .map(|kv| kv.mod_revision);
-            plan.revision = plan.revision.max(last.unwrap_or(revision) + 1);
-            let exec = plan.exec.clone();
+            params.revision = params.revision.max(seen_revision + 1);
+            let exec = params.exec.clone();
             self.show(&output, reason.as_deref(), &exec)?;
             if canceled {
                 self.params.remove(&id);
@@ -333,10 +335,10 @@ fn execute(exec: &[Vec<u8>], revision: i64, kind: &str, key: &str, value: &str) 
         .env("ETCD_WATCH_KEY", key)
         .env("ETCD_WATCH_VALUE", value);
     let why = match command.status() {
-        Ok(ended) if ended.success() => return Ok(()),
-        Ok(ended) => match ended.code() {
+        Ok(status) if status.success() => return Ok(()),
+        Ok(status) => match status.code() {
             Some(code) => format!("exit status {code}"),
-            None => ended.to_string(),
+            None => status.to_string(),
         },
         Err(error) => error.to_string(),
     };

@@ -25,12 +25,13 @@ const HEADS: [&str; 7] = [
     "NOTE",
 ];
 
-/// A timeline, with all that the others and its objects show of it.
+/// A timeline with the details that `backup list` and `backup status` print.
 pub(super) struct Described<'a> {
     pub(super) catalog: &'a TimelineCatalog,
     standing: Standing,
-    ranges: Vec<&'a Chain>,
-    /// Ids of the keys that it needs, each with its number in the key file. Only [`Self::examine`] finds them.
+    /// The chains that can be restored, each of which covers one range of revisions.
+    chains: Vec<&'a Chain>,
+    /// IDs of the encryption keys that a restore needs, each with its number in the key file. Filled by [`Self::examine`].
     keys: Vec<(u64, Option<usize>)>,
     pub(super) problems: Vec<String>,
 }
@@ -43,7 +44,7 @@ pub(super) fn describe(opened: &Opened) -> Outcome<Vec<Described<'_>>> {
         all.push(Described {
             catalog,
             standing: relations.standing(catalog.timeline.id),
-            ranges: catalog.branches(&opened.archive).map_err(failure)?,
+            chains: catalog.branches(&opened.archive).map_err(failure)?,
             keys: Vec::new(),
             problems: catalog.missing().iter().map(ToString::to_string).collect(),
         });
@@ -69,75 +70,89 @@ pub(super) fn json(timelines: &[Described<'_>]) -> Vec<u8> {
 }
 
 impl Described<'_> {
-    /// Reads the beginning of each base and of each last segment, for their keys.
+    /// Finds the encryption keys of all bases and of the last segment of each chain, by reading the start of these objects.
+    /// If there is a key file, each key that it lacks is a problem.
     pub(super) fn examine(&mut self, opened: &Opened) -> Outcome {
         let archive = &opened.archive;
-        let known = opened.archive.key_ids();
-        let last = self.ranges.iter().filter_map(|chain| chain.segments.last());
+        let key_file_ids = archive.key_ids();
         let bases = self.catalog.bases.iter().copied().map(Name::Base);
-        for name in bases.chain(last.map(|(name, _)| Name::Segment(*name))) {
+        let last_segments = self
+            .chains
+            .iter()
+            .filter_map(|chain| chain.segments.last())
+            .map(|(name, _)| Name::Segment(*name));
+        for name in bases.chain(last_segments) {
             let id = match archive.key_of(self.catalog.timeline, name) {
-                // It may have expired meanwhile. `verify` names damage.
-                Err(error) if error.is_of_object() => None,
-                id => id.map_err(failure)?,
+                Ok(Some(id)) => id,
+                // The object is not encrypted.
+                Ok(None) => continue,
+                // The object may have expired since the listing. Corruption is left for `backup verify` to report.
+                Err(error) if error.is_of_object() => continue,
+                Err(error) => return Err(failure(error)),
             };
-            if let Some(id) = id.filter(|id| self.keys.iter().all(|(seen, _)| seen != id)) {
-                let number = known.iter().position(|key| *key == id).map(|at| at + 1);
-                self.keys.push((id, number));
-                if number.is_none() && !known.is_empty() {
-                    self.problems
-                        .push(format!("the key {id:016x} is not in the key file"));
-                }
+            if self.keys.iter().any(|(seen, _)| *seen == id) {
+                continue;
+            }
+            let position = key_file_ids.iter().position(|key| *key == id);
+            self.keys.push((id, position.map(|at| at + 1)));
+            if position.is_none() && !key_file_ids.is_empty() {
+                self.problems
+                    .push(format!("the key {id:016x} is not in the key file"));
             }
         }
         Ok(())
     }
 
+    /// Returns a table row for each chain, with the columns of [`HEADS`].
     fn rows(&self) -> Vec<Vec<String>> {
+        // Chains that cover the same Raft index are branches, which need a selector to tell them apart.
         let overlaps =
             |pair: &[&Chain]| pair[1].start().position.index <= pair[0].end().position.index;
-        let is_forked = self.ranges.windows(2).any(overlaps);
-        let row = |(chain, selector): (&&Chain, String)| {
-            let (start, end) = (chain.start(), chain.end());
-            let standing = self.standing.to_string();
-            let source = self
-                .catalog
-                .source_id()
-                .map(|id| format!("shadow of {id:x}"));
-            let has_suspect = chain.bases.iter().any(|base| self.catalog.is_suspect(base));
-            let notes = [
-                (source.is_some(), source.as_deref().unwrap_or_default()),
-                (!standing.is_empty(), &standing[..]),
-                (chain.bases[0].closes_gap(), "after a gap"),
-                (is_forked, "one of several branches"),
-                (has_suspect, "has a suspect base"),
-            ];
-            vec![
+        let is_forked = self.chains.windows(2).any(overlaps);
+        let mut rows = Vec::new();
+        for (chain, selector) in self.chains.iter().zip(selectors(&self.chains)) {
+            let start = chain.start();
+            let end = chain.end();
+            let timeline = if is_forked {
+                selector
+            } else {
+                chain.timeline.id.to_string()
+            };
+            rows.push(vec![
                 format!("{:x}", chain.timeline.cluster_id),
-                if is_forked {
-                    selector
-                } else {
-                    chain.timeline.id.to_string()
-                },
+                timeline,
                 start.revision.to_string(),
                 end.revision.to_string(),
                 moment::format(start.time_ms),
                 moment::format(end.time_ms),
-                Vec::from_iter(
-                    notes
-                        .into_iter()
-                        .filter_map(|(holds, note)| holds.then_some(note)),
-                )
-                .join(", "),
-            ]
-        };
-        self.ranges
-            .iter()
-            .zip(selectors(&self.ranges))
-            .map(row)
-            .collect()
+                self.notes(chain, is_forked),
+            ]);
+        }
+        rows
     }
 
+    /// Returns the text of the `NOTE` column for `chain`.
+    fn notes(&self, chain: &Chain, is_forked: bool) -> String {
+        let source_id = self.catalog.source_id();
+        let shadow_note = source_id.map(|id| format!("shadow of {id:x}"));
+        let standing = self.standing.to_string();
+        let mut notes = Vec::from_iter(shadow_note.as_deref());
+        if !standing.is_empty() {
+            notes.push(&standing);
+        }
+        if chain.bases[0].closes_gap() {
+            notes.push("after a gap");
+        }
+        if is_forked {
+            notes.push("one of several branches");
+        }
+        if chain.bases.iter().any(|base| self.catalog.is_suspect(base)) {
+            notes.push("has a suspect base");
+        }
+        notes.join(", ")
+    }
+
+    /// Returns the timeline's object in the JSON output.
     fn json(&self) -> Value {
         let moment = |at: Checkpoint| json!({"revision": at.revision, "unix_ms": at.time_ms});
         let range = |chain: &&Chain| {
@@ -145,13 +160,19 @@ impl Described<'_> {
             json!({"from": moment(chain.start()), "to": moment(chain.end()), "after_gap": after_gap})
         };
         let catalog = self.catalog;
-        let rehearsed = catalog.rehearsed().map(|done| json!({"unix_ms": done.time_ms, "took_ms": done.took_ms, "revision": done.revision}));
+        let rehearsed = catalog.rehearsed().map(|rehearsal| {
+            json!({
+                "unix_ms": rehearsal.time_ms,
+                "took_ms": rehearsal.took_ms,
+                "revision": rehearsal.revision,
+            })
+        });
         json!({
             "cluster_id": format!("{:x}", catalog.timeline.cluster_id),
             "timeline": catalog.timeline.id.to_string(),
             "shadow_of": catalog.source_id().map(|id| format!("{id:x}")),
             "is_newest": self.standing == Standing::Newest,
-            "ranges": Value::from_iter(self.ranges.iter().map(range)),
+            "ranges": Value::from_iter(self.chains.iter().map(range)),
             "bases": catalog.bases.len(),
             "segments": catalog.segments.len(),
             "bytes": catalog.size_bytes,
@@ -161,14 +182,15 @@ impl Described<'_> {
         })
     }
 
-    /// Returns true if nothing shows that its cluster has stopped writing it.
+    /// Returns true unless the timeline was replaced or is marked as stopped.
     pub(super) fn may_be_written(&self) -> bool {
         !matches!(self.standing, Standing::Replaced(_)) && !self.catalog.is_stopped()
     }
 
+    /// Calls `line` with a label and a text for each gap, restorable range and suspect base.
     fn describe_ranges(&self, line: &mut impl FnMut(&str, String)) {
         let catalog = self.catalog;
-        for chain in &self.ranges {
+        for chain in &self.chains {
             let (start, end) = (chain.start(), chain.end());
             if chain.bases[0].closes_gap() {
                 line(
@@ -197,6 +219,7 @@ impl Described<'_> {
         }
     }
 
+    /// Returns the timeline's paragraph in `backup status`: a heading and labelled lines.
     pub(super) fn paragraph(&self) -> String {
         let catalog = self.catalog;
         let timeline = self.catalog.timeline;
@@ -210,7 +233,7 @@ impl Described<'_> {
         if let Some(id) = catalog.source_id() {
             line("shadow of:", format!("cluster {id:x}"));
         }
-        if self.standing != Standing::Newest && !self.ranges.is_empty() {
+        if self.standing != Standing::Newest && !self.chains.is_empty() {
             line("not newest:", self.standing.to_string());
         }
         self.describe_ranges(&mut line);
@@ -241,14 +264,14 @@ impl Described<'_> {
                 format!("{id:016x}{}", place.unwrap_or_default()),
             );
         }
-        if let Some(done) = catalog.rehearsed() {
-            let took = duration::format(Duration::from_millis(done.took_ms));
+        if let Some(rehearsal) = catalog.rehearsed() {
+            let took = duration::format(Duration::from_millis(rehearsal.took_ms));
             line(
                 "rehearsed:",
                 format!(
                     "revision {}, {} ago, took {took}",
-                    done.revision,
-                    age(done.time_ms)
+                    rehearsal.revision,
+                    age(rehearsal.time_ms)
                 ),
             );
         }

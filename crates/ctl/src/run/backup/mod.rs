@@ -17,7 +17,9 @@ use quorate_go_std::pflag::Flags;
 use quorate_proto::Version;
 
 use self::listing::Described;
-use self::opened::{Location, Opened, failure, progress, temp_dir, understood, until_signal};
+use self::opened::{
+    Location, Opened, describe_resolved_time, failure, progress, temp_dir, until_signal,
+};
 use super::Invocation;
 use crate::cli::command_tree::Action;
 use crate::failure::{Failure, Outcome};
@@ -29,56 +31,58 @@ pub(super) async fn run(invocation: Invocation, action: Action) -> Outcome {
     let Invocation { flags, args, .. } = invocation;
     let location = Location::of(&flags)?.ok_or_else(|| Failure::bad_args("--url is required"))?;
     let is_json = flags.string("write-out") == "json";
-    let show: fn(&Opened) -> Outcome<Vec<u8>> = match (action, &args[..]) {
-        (Action::BackupRestore, [file]) => {
-            let file = PathBuf::from(OsString::from_vec(file.clone()));
-            return until_signal(restore(location, &flags, file)).await;
-        }
-        (Action::BackupRestore, _) => {
+    if action == Action::BackupRestore {
+        let [file] = &args[..] else {
             return Err(Failure::bad_args(
                 "backup restore requires one output file name",
             ));
+        };
+        let file = PathBuf::from(OsString::from_vec(file.clone()));
+        return until_signal(restore(location, &flags, file)).await;
+    }
+    if !args.is_empty() {
+        return Err(Failure::bad_args(
+            "this command takes no arguments; specify the archive with --url",
+        ));
+    }
+    match action {
+        Action::BackupVerify => until_signal(verify(location)).await,
+        Action::BackupDelete => delete(location, &flags).await,
+        Action::BackupList => {
+            let output = location.read(move |opened| list(opened, is_json)).await?;
+            print(&output);
+            Ok(())
         }
-        (_, [_, ..]) => {
-            return Err(Failure::bad_args(
-                "this command takes no arguments; specify the archive with --url",
-            ));
-        }
-        (Action::BackupVerify, _) => return until_signal(verify(location)).await,
-        (Action::BackupDelete, _) => return delete(location, &flags).await,
-        (Action::BackupList, _) if is_json => {
-            |opened| Ok(listing::json(&listing::describe(opened)?))
-        }
-        (Action::BackupList, _) => listing::table,
-        _ => return location.read(move |opened| status(opened, is_json)).await,
-    };
-    print(&location.read(show).await?);
-    Ok(())
+        _ => location.read(move |opened| status(opened, is_json)).await,
+    }
+}
+
+/// Returns the output of `backup list`.
+fn list(opened: &Opened, is_json: bool) -> Outcome<Vec<u8>> {
+    if is_json {
+        Ok(listing::json(&listing::describe(opened)?))
+    } else {
+        listing::table(opened)
+    }
 }
 
 /// Prints the state of each timeline. Fails if one has a problem.
 fn status(opened: &Opened, is_json: bool) -> Outcome {
     let mut timelines = listing::describe(opened)?;
-    timelines.retain(|one| {
-        opened
-            .selector
-            .is_none_or(|s| s.timeline == one.catalog.timeline.id)
-    });
-    timelines
-        .iter_mut()
-        .try_for_each(|timeline| timeline.examine(opened))?;
-    print(&match is_json {
-        true => listing::json(&timelines),
-        false => Vec::from_iter(timelines.iter().map(Described::paragraph))
-            .join("\n")
-            .into_bytes(),
-    });
-    opened.conclude(
-        timelines
-            .iter()
-            .map(|timeline| timeline.problems.len())
-            .sum(),
-    )
+    if let Some(selector) = opened.selector {
+        timelines.retain(|timeline| timeline.catalog.timeline.id == selector.timeline);
+    }
+    for timeline in &mut timelines {
+        timeline.examine(opened)?;
+    }
+    if is_json {
+        print(&listing::json(&timelines));
+    } else {
+        let paragraphs = Vec::from_iter(timelines.iter().map(Described::paragraph));
+        print(paragraphs.join("\n").as_bytes());
+    }
+    let problems = timelines.iter().map(|timeline| timeline.problems.len());
+    opened.conclude(problems.sum())
 }
 
 /// Asks a question on standard error, unless `--yes` is given. Fails unless the answer is yes.
@@ -87,32 +91,23 @@ pub(super) async fn confirm(flags: &Flags, question: &str) -> Outcome {
         return Ok(());
     }
     print_error(&format!("{question} [y/N]"));
-    let line = input::lines(io::stdin()).recv().await.and_then(Result::ok);
-    match line
-        .map(|line| line.text.trim_ascii().to_ascii_lowercase())
-        .as_deref()
-    {
-        Some(b"y" | b"yes") => Ok(()),
-        Some(_) => Err(Failure::error("nothing was changed")),
-        None => Err(Failure::error("nothing was changed; use --yes to confirm")),
+    let Some(Ok(line)) = input::lines(io::stdin()).recv().await else {
+        return Err(Failure::error("nothing was changed; use --yes to confirm"));
+    };
+    match line.text.trim_ascii().to_ascii_lowercase().as_slice() {
+        b"y" | b"yes" => Ok(()),
+        _ => Err(Failure::error("nothing was changed")),
     }
 }
 
+/// Runs `backup restore`. The snapshot is written to a temporary directory next to `file`, and renamed when complete.
 async fn restore(location: Location, flags: &Flags, file: PathBuf) -> Outcome {
     let target = moment::target(flags)?;
     let bump = u64::try_from(flags.int("bump-revision"))
         .map_err(|_| Failure::bad_args("--bump-revision must not be negative"))?;
-    let version = flags.is_given("target-version").then(|| {
-        let version = Version::parse_target(&flags.string("target-version"));
-        version
-            .filter(|version| matches!((version.major, version.minor), (3, 5..=7)))
-            .ok_or_else(|| Failure::bad_args("--target-version must be 3.5, 3.6 or 3.7"))
-    });
-    let version = version.transpose()?;
-    if file == Path::new("-")
-        || file.file_name().is_none()
-        || fs::metadata(&file).is_ok_and(|m| !m.is_file())
-    {
+    let version = target_version(flags)?;
+    let is_file_name = file != Path::new("-") && file.file_name().is_some();
+    if !is_file_name || fs::metadata(&file).is_ok_and(|existing| !existing.is_file()) {
         return Err(Failure::bad_args(format!(
             "{:?} is not a regular file",
             file.display()
@@ -123,9 +118,9 @@ async fn restore(location: Location, flags: &Flags, file: PathBuf) -> Outcome {
     let temp = temp_dir(parent)?;
     let dir = temp.path().to_owned();
     let part = temp.path().join("snapshot.part");
-    let to = part.clone();
+    let output = part.clone();
     let summary = location
-        .read(move |opened| write_snapshot(opened, target, bump, version, &dir, &to))
+        .read(move |opened| write_snapshot(opened, target, bump, version, &dir, &output))
         .await?;
     RealDisk
         .rename(&part, &file)
@@ -136,18 +131,34 @@ async fn restore(location: Location, flags: &Flags, file: PathBuf) -> Outcome {
     Ok(())
 }
 
-/// Writes the snapshot file of a moment, and returns the lines that describe it.
+/// Returns the version of `--target-version`, or `None` if the flag is not given.
+fn target_version(flags: &Flags) -> Outcome<Option<Version>> {
+    if !flags.is_given("target-version") {
+        return Ok(None);
+    }
+    match Version::parse_target(&flags.string("target-version")) {
+        Some(version) if matches!((version.major, version.minor), (3, 5..=7)) => Ok(Some(version)),
+        _ => Err(Failure::bad_args(
+            "--target-version must be 3.5, 3.6 or 3.7",
+        )),
+    }
+}
+
+/// Replays the archive up to `target` in the temporary directory `dir`, and writes a snapshot file to `output`. Returns
+/// the summary to print.
+///
+/// Unless `bump` is 0, the snapshot's revision is raised that far above the archive's highest one.
 fn write_snapshot(
     opened: &Opened,
     target: Target,
     bump: u64,
     version: Option<Version>,
     dir: &Path,
-    to: &Path,
+    output: &Path,
 ) -> Outcome<String> {
     let plan = opened.plan(target, None)?;
     if let (Target::Time(time_ms), Some(applied_ms)) = (target, plan.time_ms) {
-        print(understood(time_ms, plan.revision, applied_ms).as_bytes());
+        print(describe_resolved_time(time_ms, plan.revision, applied_ms).as_bytes());
         if plan.is_past_end {
             print_error(
                 "Warning: the archive ends before that time; any later writes are not restored",
@@ -168,10 +179,10 @@ fn write_snapshot(
         .write(true)
         .create_new(true)
         .mode(0o600)
-        .open(to);
+        .open(output);
     let mut file = BufWriter::new(file.map_err(failed)?);
     let bump = (bump > 0).then(|| (opened.catalog.highest_revision(), bump));
-    let stored = replay
+    let snapshot_revision = replay
         .write_snapshot(bump, &mut file, &progress())
         .map_err(failure)?;
     file.into_inner()
@@ -184,11 +195,13 @@ fn write_snapshot(
         moment::format(end.time_ms),
     );
     if bump.is_some() {
-        summary += &format!("Bumped the revision to {stored} and marked it as compacted\n");
+        summary +=
+            &format!("Bumped the revision to {snapshot_revision} and marked it as compacted\n");
     }
     Ok(summary)
 }
 
+/// Runs `backup verify`: replays each selected timeline, and prints its problems.
 async fn verify(location: Location) -> Outcome {
     let temp = temp_dir(&std::env::temp_dir())?;
     let dir = temp.path().to_owned();
@@ -209,12 +222,9 @@ async fn verify(location: Location) -> Outcome {
             if let Some((revision, hash)) = verified.hash {
                 text += &format!(", HashKV at revision {revision}: {hash}");
             }
-            text.extend(
-                verified
-                    .problems
-                    .iter()
-                    .map(|problem| format!("\n  {problem}")),
-            );
+            for problem in &verified.problems {
+                text += &format!("\n  {problem}");
+            }
             print(format!("{text}\n").as_bytes());
             problems += verified.problems.len();
         }
@@ -225,23 +235,24 @@ async fn verify(location: Location) -> Outcome {
     Ok(())
 }
 
+/// Runs `backup delete`: describes the timeline of `--timeline`, asks for confirmation, and deletes its objects.
 async fn delete(location: Location, flags: &Flags) -> Outcome {
+    // A selector with `@` names only one branch of a timeline.
     if !flags.is_given("timeline") || flags.string("timeline").contains('@') {
         return Err(Failure::bad_args(
             "--timeline must specify one entire timeline",
         ));
     }
     let describe = |opened: &Opened| {
-        let named = selected(opened)?;
+        let selected = selected(opened)?;
         let mut text = String::new();
-        let is_named = |timeline: &Described<'_>| {
-            named
-                .iter()
-                .any(|n| n.timeline == timeline.catalog.timeline)
-        };
-        for timeline in listing::describe(opened)?.into_iter().filter(is_named) {
-            text += &timeline.paragraph();
-            if timeline.may_be_written() {
+        for described in listing::describe(opened)? {
+            let timeline = described.catalog.timeline;
+            if !selected.iter().any(|catalog| catalog.timeline == timeline) {
+                continue;
+            }
+            text += &described.paragraph();
+            if described.may_be_written() {
                 text += "A cluster may still be writing to this timeline. If so, it will have no backup until it uploads a new base snapshot.\n";
             }
         }
@@ -249,37 +260,29 @@ async fn delete(location: Location, flags: &Flags) -> Outcome {
     };
     print(location.clone().read(describe).await?.as_bytes());
     confirm(flags, "Permanently delete this timeline?").await?;
-    let delete = |opened: &Opened| {
-        let delete = |catalog: &TimelineCatalog| {
-            opened
+    let delete_objects = |opened: &Opened| {
+        let mut count = 0;
+        for catalog in selected(opened)? {
+            count += opened
                 .archive
                 .delete_timeline(catalog.timeline)
-                .map_err(failure)
-        };
-        selected(opened)?
-            .into_iter()
-            .map(delete)
-            .sum::<Outcome<usize>>()
+                .map_err(failure)?;
+        }
+        Ok(count)
     };
-    print(format!("Deleted {} objects\n", location.read(delete).await?).as_bytes());
+    let deleted: usize = location.read(delete_objects).await?;
+    print(format!("Deleted {deleted} objects\n").as_bytes());
     Ok(())
 }
 
 /// Returns the timeline of `--timeline`, or else all.
 fn selected(opened: &Opened) -> Outcome<Vec<&TimelineCatalog>> {
-    let is_selected = |catalog: &&TimelineCatalog| {
-        opened
-            .selector
-            .is_none_or(|s| s.timeline == catalog.timeline.id)
-    };
-    let timelines: Vec<_> = opened
-        .catalog
-        .timelines
-        .iter()
-        .filter(is_selected)
-        .collect();
-    match timelines.is_empty() {
-        true => Err(Failure::error("the archive has no such timeline")),
-        false => Ok(timelines),
+    let mut timelines = Vec::from_iter(&opened.catalog.timelines);
+    if let Some(selector) = opened.selector {
+        timelines.retain(|catalog| catalog.timeline.id == selector.timeline);
     }
+    if timelines.is_empty() {
+        return Err(Failure::error("the archive has no such timeline"));
+    }
+    Ok(timelines)
 }

@@ -10,24 +10,27 @@ use quorate_go_std::pflag::Flags;
 
 use crate::failure::{Failure, Outcome};
 
-/// Returns the moment of `--to-revision` or `--to-time`, or else the newest one.
+/// Returns the restore target of `--to-revision` or `--to-time`, or else the latest state.
 pub(in crate::run) fn target(flags: &Flags) -> Outcome<Target> {
-    match (flags.is_given("to-revision"), flags.is_given("to-time")) {
-        (false, false) => Ok(Target::Latest),
-        (true, true) => Err(Failure::bad_args(
+    if flags.is_given("to-revision") && flags.is_given("to-time") {
+        return Err(Failure::bad_args(
             "specify --to-revision or --to-time, not both",
-        )),
-        (true, false) => match flags.int("to-revision") {
-            ..1 => Err(Failure::bad_args("--to-revision must be at least 1")),
-            revision => Ok(Target::Revision(revision)),
-        },
-        (false, true) => {
-            let text = flags.string("to-time");
-            let time_ms = parse_local_ms(&text, SystemTime::now());
-            let bad = |why| Failure::bad_args(format!("--to-time {text:?}: {why}"));
-            time_ms.map(Target::Time).map_err(bad)
-        }
+        ));
     }
+    if flags.is_given("to-revision") {
+        let revision = flags.int("to-revision");
+        if revision < 1 {
+            return Err(Failure::bad_args("--to-revision must be at least 1"));
+        }
+        return Ok(Target::Revision(revision));
+    }
+    if flags.is_given("to-time") {
+        let text = flags.string("to-time");
+        let time_ms = parse_local_ms(&text, SystemTime::now())
+            .map_err(|why| Failure::bad_args(format!("--to-time {text:?}: {why}")))?;
+        return Ok(Target::Time(time_ms));
+    }
+    Ok(Target::Latest)
 }
 
 /// Formats milliseconds since 1970 in the local zone, so that `--to-time` reads the text as the same time.

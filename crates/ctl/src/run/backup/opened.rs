@@ -41,7 +41,8 @@ pub(in crate::run) struct Location {
 }
 
 impl Location {
-    /// Reads the flags, or else the variables of a member. Returns `None` if there is no URL.
+    /// Reads the archive flags. A flag that is not given falls back to the server's `ETCD_BACKUP_*` variable. Returns `None`
+    /// if there is no URL.
     pub(in crate::run) fn of(flags: &Flags) -> Outcome<Option<Self>> {
         let text = |flag: &str, variable: &str| match flags.is_given(flag) {
             true => flags.string(flag),
@@ -50,14 +51,16 @@ impl Location {
         let is_on = |flag: &str, variable: &str| {
             flags.bool(flag) || parse_bool(text(flag, variable).as_bytes()) == Ok(true)
         };
-        let url = match (flags.is_given("url"), flags.is_given("backup-url")) {
-            (true, true) if flags.bytes("url") != flags.bytes("backup-url") => {
-                return Err(Failure::bad_args(
-                    "--url and --backup-url refer to different archives",
-                ));
-            }
-            (true, _) => flags.string("url"),
-            (false, _) => text("backup-url", "URL"),
+        let has_both_urls = flags.is_given("url") && flags.is_given("backup-url");
+        if has_both_urls && flags.bytes("url") != flags.bytes("backup-url") {
+            return Err(Failure::bad_args(
+                "--url and --backup-url refer to different archives",
+            ));
+        }
+        let url = if flags.is_given("url") {
+            flags.string("url")
+        } else {
+            text("backup-url", "URL")
         };
         let settings = Settings {
             url,
@@ -71,16 +74,20 @@ impl Location {
             kms_key: String::new(),
             is_patient: true,
         };
-        let selector = flags
-            .is_given("timeline")
-            .then(|| flags.string("timeline").parse());
-        let bad = |()| Failure::bad_args("--timeline must be an ID shown by `backup list`");
-        let location = Self {
-            settings,
-            selector: selector.transpose().map_err(bad)?,
-            checks_digests: !flags.bool("skip-digest-check"),
+        let selector = if flags.is_given("timeline") {
+            let invalid = |()| Failure::bad_args("--timeline must be an ID shown by `backup list`");
+            Some(flags.string("timeline").parse().map_err(invalid)?)
+        } else {
+            None
         };
-        Ok(Some(location).filter(|location| !location.settings.url.is_empty()))
+        if settings.url.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(Self {
+            settings,
+            selector,
+            checks_digests: !flags.bool("skip-digest-check"),
+        }))
     }
 
     /// Lists the archive, and runs `work` on a thread that may block and apply entries.
@@ -91,6 +98,7 @@ impl Location {
         on_thread(move || work(&self.open()?)).await
     }
 
+    /// Opens the archive and loads its catalog. Fails if it has no timeline.
     fn open(self) -> Outcome<Opened> {
         let opened = self.settings.open(&|name| std::env::var(name).ok());
         let (archive, _) = opened.map_err(|error| Failure::bad_args(error.to_string()))?;
@@ -114,7 +122,9 @@ impl Location {
 }
 
 impl Opened {
-    /// Finds a moment in the named timeline, or else only in those of `cluster_id`. A failure lists what the archive has.
+    /// Plans a restore to `target`, from the timeline of `--timeline` if it is given, or else from those of `cluster_id`.
+    ///
+    /// If another choice of flags could succeed, prints the restorable ranges and adds a hint to the error.
     pub(in crate::run) fn plan(
         &self,
         target: Target,
@@ -131,21 +141,19 @@ impl Opened {
             Ok(plan) => return Ok(plan),
             Err(error) => error,
         };
-        let is_elsewhere = || {
-            let all = Scope {
+        let is_in_other_cluster = || {
+            let all_clusters = Scope {
                 cluster_id: None,
                 ..scope
             };
-            !matches!(
-                self.catalog.plan(&self.archive, target, all),
-                Err(Error::NotCovered)
-            )
+            let plan = self.catalog.plan(&self.archive, target, all_clusters);
+            !matches!(plan, Err(Error::NotCovered))
         };
         let hint = match error {
             Error::Ambiguous(_) => "; choose one with --timeline",
             Error::MissingEntries { .. } => "; choose an earlier revision with --to-revision",
             Error::TimeUnknown { .. } => "; choose one with --to-revision",
-            Error::NotCovered if is_elsewhere() => {
+            Error::NotCovered if is_in_other_cluster() => {
                 " for this cluster; select another cluster's timeline with --timeline"
             }
             Error::NotCovered | Error::NoTimeline(_) => "",
@@ -155,33 +163,38 @@ impl Opened {
         Err(Failure::error(format!("{error}{hint}")))
     }
 
-    /// Fails if `backup restore` would fail with the same flags, or if other problems were found.
+    /// Ends a check of the archive. Fails if it found any `problems`, or if `backup restore` would fail with the same flags.
     pub(super) fn conclude(&self, problems: usize) -> Outcome {
         let scope = Scope {
             selector: self.selector,
             ..Scope::default()
         };
-        let mut texts =
-            Vec::from_iter((problems > 0).then(|| format!("problems in the archive: {problems}")));
-        let checked = self.catalog.check_restorable(&self.archive, scope);
-        for error in checked.iter().flatten() {
-            print_error(&format!("Warning: {error}; a restore uses other objects"));
+        let mut reasons = Vec::new();
+        if problems > 0 {
+            reasons.push(format!("problems in the archive: {problems}"));
         }
-        if let Err(error) = checked {
-            let hint = match error {
-                Error::Ambiguous(_) => {
-                    "; run `quoratectl doctor` to see which one the running cluster uses"
+        match self.catalog.check_restorable(&self.archive, scope) {
+            Ok(skipped) => {
+                for error in skipped {
+                    print_error(&format!("Warning: {error}; a restore uses other objects"));
                 }
-                _ => "",
-            };
-            texts.push(format!(
-                "the latest state cannot be restored: {error}{hint}"
-            ));
+            }
+            Err(error) => {
+                let hint = match error {
+                    Error::Ambiguous(_) => {
+                        "; run `quoratectl doctor` to see which one the running cluster uses"
+                    }
+                    _ => "",
+                };
+                reasons.push(format!(
+                    "the latest state cannot be restored: {error}{hint}"
+                ));
+            }
         }
-        texts
-            .is_empty()
-            .then_some(())
-            .ok_or_else(|| Failure::error(texts.join("; ")))
+        if !reasons.is_empty() {
+            return Err(Failure::error(reasons.join("; ")));
+        }
+        Ok(())
     }
 
     /// Builds the state of a plan, with temporary files in `dir`.
@@ -214,32 +227,37 @@ impl Opened {
     }
 }
 
-/// Returns the line that says how a time was understood.
-pub(in crate::run) fn understood(time_ms: u64, revision: i64, applied_ms: u64) -> String {
+/// Returns the line that says which revision the time of `--to-time` resolved to.
+pub(in crate::run) fn describe_resolved_time(
+    time_ms: u64,
+    revision: i64,
+    applied_ms: u64,
+) -> String {
     let time = moment::format_with_zone(time_ms);
     let applied = moment::format(applied_ms);
     format!("{time} is revision {revision}; the last entry before it was applied at {applied}\n")
 }
 
-/// Returns a function that shows progress on a terminal.
+/// Returns a function that shows progress on a terminal, at most once per [`PROGRESS_INTERVAL`].
 pub(super) fn progress() -> impl Fn(Stage) {
-    let shown: Cell<Option<Instant>> = Cell::new(None);
+    let last_shown: Cell<Option<Instant>> = Cell::new(None);
     move |stage| {
-        if stage == Stage::Load
-            || shown
-                .get()
-                .is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL)
-        {
-            shown.set(Some(Instant::now()));
-            show_progress(&match stage {
-                Stage::Download(bytes) => format!("reading a base snapshot: {}", humanized(bytes)),
-                Stage::Load => "loading the base snapshot".to_owned(),
-                Stage::Apply(revision) => format!("replaying: revision {revision}"),
-                Stage::Write(done, all) => {
-                    format!("writing: {} of {}", humanized(done), humanized(all))
-                }
-            });
+        let is_too_soon = last_shown
+            .get()
+            .is_some_and(|at| at.elapsed() < PROGRESS_INTERVAL);
+        // Loading has no counter that a later report would update, so it is never skipped.
+        if is_too_soon && stage != Stage::Load {
+            return;
         }
+        last_shown.set(Some(Instant::now()));
+        show_progress(&match stage {
+            Stage::Download(bytes) => format!("reading a base snapshot: {}", humanized(bytes)),
+            Stage::Load => "loading the base snapshot".to_owned(),
+            Stage::Apply(revision) => format!("replaying: revision {revision}"),
+            Stage::Write(done, total) => {
+                format!("writing: {} of {}", humanized(done), humanized(total))
+            }
+        });
     }
 }
 
@@ -276,6 +294,7 @@ pub(in crate::run) async fn until_signal<T>(work: impl Future<Output = Outcome<T
     }
 }
 
+/// Converts an archive error, with a hint at `--skip-digest-check` where that flag would help.
 #[expect(clippy::needless_pass_by_value, reason = "it is for `map_err`")]
 pub(super) fn failure(error: Error) -> Failure {
     let hint = match &error {

@@ -35,30 +35,33 @@ pub(crate) fn main(path: &[u8], args: &[Vec<u8>]) -> Option<Outcome> {
     })
 }
 
+/// Runs `entrypoint.sh`: does the work of the script that `words` name, or else replaces this process with that command.
 fn enter(words: &[Vec<u8>]) -> Outcome {
     let Some((program, args)) = words.split_first() else {
         return Err(Failure::bad_args("entrypoint.sh needs a command"));
     };
-    // A server that is named directly must not get around the check of the password.
+    // A server that is named directly also goes through `run.sh`, which checks that a root password is set.
     let is_server = matches!(file_name(program), b"etcd" | b"quorate");
-    let is_member = args
-        .first()
-        .is_none_or(|arg| arg.starts_with(b"-") && arg != b"--version");
-    let script = if is_server && is_member {
+    let starts_member = match args.first() {
+        Some(arg) => arg.starts_with(b"-") && arg != b"--version",
+        None => true,
+    };
+    let script = if is_server && starts_member {
         b"run.sh"
     } else {
         &program[..]
     };
-    main(script, args).unwrap_or_else(|| {
-        let program = OsStr::from_bytes(program);
-        let error = Command::new(program)
-            .args(args.iter().map(|arg| OsStr::from_bytes(arg)))
-            .exec();
-        Err(Failure::error(format!(
-            "cannot run {}: {error}; this image has no shell",
-            program.display()
-        )))
-    })
+    if let Some(outcome) = main(script, args) {
+        return outcome;
+    }
+    let program = OsStr::from_bytes(program);
+    let error = Command::new(program)
+        .args(args.iter().map(|arg| OsStr::from_bytes(arg)))
+        .exec();
+    Err(Failure::error(format!(
+        "cannot run {}: {error}; this image has no shell",
+        program.display()
+    )))
 }
 
 fn file_name(path: &[u8]) -> &[u8] {

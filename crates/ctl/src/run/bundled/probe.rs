@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use quorate_client::{Settings, http_get_response};
 
-use super::variables::{STATE, Variables, parts, with_host};
+use super::variables::{STATE, Variables, url_parts, with_host};
 use crate::failure::{Failure, Outcome};
 use crate::metrics::{is_absent, local_url};
 
@@ -16,32 +16,36 @@ use crate::metrics::{is_absent, local_url};
 const TIMEOUT: Duration = Duration::from_secs(2);
 const RESPONSE_BYTES_MAX: u64 = 64 << 10;
 
+/// Succeeds if this member is ready. As a liveness probe, it also succeeds if the whole cluster lacks a leader.
 pub(super) async fn run(variables: &Variables) -> Outcome {
     let settings = variables.client(false)?;
-    let urls = variables.get("ETCD_LISTEN_CLIENT_HTTP_URLS");
-    let urls = urls
+    let listen_urls = variables
+        .get("ETCD_LISTEN_CLIENT_HTTP_URLS")
         .or(variables.get("ETCD_LISTEN_CLIENT_URLS"))
         .unwrap_or_default();
-    let own = local_url(&with_host(urls, parts(urls).1));
-    let reason = match get(&settings, &own, "/readyz").await {
+    let listener = url_parts(listen_urls);
+    let own_url = local_url(&with_host(listen_urls, listener.host));
+    let reason = match get(&settings, &own_url, "/readyz").await {
         Reply::Ready => return Ok(()),
         Reply::Unready(reason) | Reply::Unknown(reason) => reason,
     };
-    // Only the earlier charts set this variable.
-    let is_for_liveness = variables.get(STATE).is_some() || parts(urls).0 == "https";
-    let members = variables.initial_cluster();
-    let others = members
-        .iter()
-        .filter(|(name, _)| Some(*name) != variables.get("ETCD_NAME"));
-    let others = Vec::from_iter(others.map(|(_, url)| with_host(urls, parts(url).1)));
-    let (rest, others) = tokio::join!(
-        get(&settings, &own, "/readyz?exclude=linearizable_read"),
-        join_all(others.iter().map(|url| get(&settings, url, "/readyz")))
-    );
-    match is_for_liveness && rest == Reply::Ready && is_outage(&others) {
-        true => Ok(()),
-        false => Err(Failure::error(format!("{own} is not ready: {reason}"))),
+    // Only the charts before version 10 set `STATE`.
+    let is_for_liveness = variables.get(STATE).is_some() || listener.scheme == "https";
+    // The other members are assumed to listen with the same scheme and port.
+    let mut other_urls = Vec::new();
+    for (name, peer_url) in variables.initial_cluster() {
+        if Some(name) != variables.get("ETCD_NAME") {
+            other_urls.push(with_host(listen_urls, url_parts(&peer_url).host));
+        }
     }
+    let (local_checks, others) = tokio::join!(
+        get(&settings, &own_url, "/readyz?exclude=linearizable_read"),
+        join_all(other_urls.iter().map(|url| get(&settings, url, "/readyz")))
+    );
+    if is_for_liveness && local_checks == Reply::Ready && is_outage(&others) {
+        return Ok(());
+    }
+    Err(Failure::error(format!("{own_url} is not ready: {reason}")))
 }
 
 #[derive(PartialEq)]
@@ -57,9 +61,12 @@ enum Reply {
 fn is_outage(others: &[Reply]) -> bool {
     let is_unknown = |reply: &&Reply| matches!(reply, Reply::Unknown(_));
     let unknown = others.iter().filter(is_unknown).count();
-    !others.contains(&Reply::Ready) && 2 * unknown <= others.len() + 1
+    // Unreachable members could have a leader only if they were a quorum on their own.
+    let cluster_size = others.len() + 1;
+    !others.contains(&Reply::Ready) && 2 * unknown <= cluster_size
 }
 
+/// Requests a readiness path of a member, and classifies the result.
 async fn get(settings: &Settings, endpoint: &str, path: &str) -> Reply {
     let request = http_get_response(settings, endpoint, path, None, RESPONSE_BYTES_MAX);
     match tokio::time::timeout(TIMEOUT, request).await {

@@ -8,15 +8,16 @@ use quorate_client::{CallError, Client, Credentials, RetryPolicy};
 use quorate_proto::etcdserverpb as pb;
 use tokio::time::{Instant, sleep};
 
-use super::variables::{PASSWORD, Variables, parts};
+use super::variables::{PASSWORD, Variables, url_parts};
 use crate::failure::{Failure, Outcome};
 use crate::terminal::print;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
-/// Time for which a failure is repeated. After a removal the cluster may elect a leader, and wait for its connections.
-const PATIENCE: Duration = Duration::from_secs(60);
-const PAUSE: Duration = Duration::from_secs(1);
+/// Time for which a failed attempt is retried. After a removal the cluster may elect a leader, and wait for its connections.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Removes the members that `ETCD_INITIAL_CLUSTER` does not list. Failed requests are retried for [`RETRY_TIMEOUT`].
 pub(super) async fn run(variables: &Variables) -> Outcome {
     let delay_s = variables
         .get("ETCD_PREUPGRADE_START_DELAY")
@@ -32,22 +33,23 @@ pub(super) async fn run(variables: &Variables) -> Outcome {
             name: "root".to_owned(),
             password: password.to_owned(),
         });
-    let end = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + RETRY_TIMEOUT;
     loop {
-        let pruned = async { prune(&Client::new(settings.clone()).await?, &staying).await };
-        match pruned.await {
+        let attempt = async { prune(&Client::new(settings.clone()).await?, &staying).await };
+        match attempt.await {
             Ok(outcome) => return outcome,
-            Err(error) if Instant::now() >= end => {
+            Err(error) if Instant::now() >= deadline => {
                 return Err(Failure::error(format!(
                     "cannot compare the membership with the new cluster size: {error}. If the size is unchanged, upgrade with preUpgradeJob.enabled=false"
                 )));
             }
-            Err(_) => sleep(PAUSE).await,
+            Err(_) => sleep(RETRY_INTERVAL).await,
         }
     }
 }
 
-/// Makes one attempt. Its error is a reason to try again.
+/// Removes the members that are not `staying`. The outer error is a failed request, which can be retried; the inner
+/// outcome is final.
 async fn prune(client: &Client, staying: &[(&str, String)]) -> Result<Outcome, CallError> {
     let deadline = || Some(Instant::now() + CALL_TIMEOUT);
     let request = pb::MemberListRequest { linearizable: true };
@@ -86,21 +88,21 @@ async fn prune(client: &Client, staying: &[(&str, String)]) -> Result<Outcome, C
     Ok(Ok(()))
 }
 
-/// Returns the members that are not staying, or `None` if no voter would be left. One that has not started has only its host.
+/// Returns the members that `staying` (names with URLs) does not list, or `None` if no voter would be left.
 fn leaving<'a>(
     members: &'a [pb::Member],
     staying: &[(&str, String)],
 ) -> Option<Vec<&'a pb::Member>> {
     let stays = |member: &&pb::Member| {
-        let has_host = |url: &str| {
-            member
-                .peer_ur_ls
-                .iter()
-                .any(|own| parts(own).1 == parts(url).1)
+        // A member that has not started has no name yet, so it is recognized by its host.
+        let has_host_of = |url: &str| {
+            let host = url_parts(url).host;
+            let mut peer_urls = member.peer_ur_ls.iter();
+            peer_urls.any(|peer_url| url_parts(peer_url).host == host)
         };
         staying
             .iter()
-            .any(|(name, url)| *name == member.name || member.name.is_empty() && has_host(url))
+            .any(|(name, url)| *name == member.name || (member.name.is_empty() && has_host_of(url)))
     };
     let (kept, leaving): (Vec<_>, Vec<_>) = members.iter().partition(stays);
     kept.iter()

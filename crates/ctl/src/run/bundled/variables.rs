@@ -38,13 +38,14 @@ const OF_SERVER: &str = "ADVERTISE_CLIENT_URLS AUTO_TLS CERT_FILE CLIENT_CERT_AU
 pub(super) struct Variables(BTreeMap<String, String>);
 
 impl Variables {
+    /// Reads the environment of this process. Fails if an `ETCD_` variable is not UTF-8.
     pub(super) fn of_process() -> Outcome<Self> {
         let mut all = Vec::new();
         for (name, value) in std::env::vars_os() {
             let name = name.to_string_lossy().into_owned();
             match value.into_string() {
                 Ok(value) => all.push((name, value)),
-                // It may be the password.
+                // It may be the password, so it is neither skipped nor printed.
                 Err(_) if name.starts_with("ETCD_") => {
                     return Err(Failure::error(format!("{name} is not valid UTF-8")));
                 }
@@ -54,6 +55,7 @@ impl Variables {
         Self::new(all.into_iter())
     }
 
+    /// Drops the empty variables, and replaces each supported `NAME_FILE` by `NAME` with the contents of that file.
     fn new(all: impl Iterator<Item = (String, String)>) -> Outcome<Self> {
         let mut all = BTreeMap::from_iter(all.filter(|(_, value)| !value.is_empty()));
         for name in names(OF_IMAGE)
@@ -63,7 +65,7 @@ impl Variables {
             if let Some(path) = all.remove(&format!("{name}_FILE")) {
                 let text = fs::read_to_string(&path)
                     .map_err(|error| Failure::error(format!("{name}_FILE {path}: {error}")))?;
-                // As in a shell. A carriage return belongs to the password that the cluster has got from this file.
+                // Only line feeds are trimmed, as in a shell. A carriage return is part of the cluster's existing password.
                 all.insert(name, text.trim_end_matches('\n').to_owned());
             }
         }
@@ -73,7 +75,7 @@ impl Variables {
 
     /// Returns the value of a variable, or else its default.
     pub(super) fn get(&self, name: &str) -> Option<&str> {
-        let default = DEFAULTS.iter().find(|(own, _)| *own == name);
+        let default = DEFAULTS.iter().find(|(variable, _)| *variable == name);
         self.0
             .get(name)
             .map(String::as_str)
@@ -85,18 +87,22 @@ impl Variables {
         matches!(&value[..], "1" | "yes" | "true")
     }
 
-    /// Returns the name and the URL of each initial member. One that is only a host has the scheme and the port of this member.
+    /// Returns the name and the URL of each initial member. An entry that is only a host gets this member's scheme and port.
     pub(super) fn initial_cluster(&self) -> Vec<(&str, String)> {
-        let own = self.get("ETCD_INITIAL_ADVERTISE_PEER_URLS");
+        let own_peer_urls = self
+            .get("ETCD_INITIAL_ADVERTISE_PEER_URLS")
+            .unwrap_or("http://:2380");
         let list = self.get("ETCD_INITIAL_CLUSTER").unwrap_or_default();
-        let members = list.split([',', ';', ' ']).filter(|text| !text.is_empty());
-        Vec::from_iter(members.map(|text| match text.split_once('=') {
+        let entries = list
+            .split([',', ';', ' '])
+            .filter(|entry| !entry.is_empty());
+        Vec::from_iter(entries.map(|entry| match entry.split_once('=') {
             Some((name, url)) => (name, url.to_owned()),
-            None => (text, with_host(own.unwrap_or("http://:2380"), text)),
+            None => (entry, with_host(own_peer_urls, entry)),
         }))
     }
 
-    /// Returns the settings of a client that has the member's certificate. It verifies servers only if `verifies`, and if there is an authority.
+    /// Returns client settings with the member's certificate. Servers are verified only if `verifies` and a CA file is set.
     pub(super) fn client(&self, verifies: bool) -> Outcome<Settings> {
         let mut settings = Settings::default();
         let mut security = Security::default();
@@ -113,45 +119,48 @@ impl Variables {
 
     /// Returns the environment of a server with these arguments, or the reason why it must not start.
     pub(super) fn for_server(&self, args: &[Vec<u8>]) -> Result<BTreeMap<String, String>, String> {
-        let has_flag = |variable: &str| {
-            let flag = variable["ETCD_".len()..].to_lowercase().replace('_', "-");
-            let args = args.iter().map(|arg| String::from_utf8_lossy(arg));
-            args.into_iter().any(|arg| {
-                arg.starts_with('-') && arg.trim_start_matches('-').split('=').next() == Some(&flag)
-            })
-        };
-        self.check(has_flag("ETCD_CONFIG_FILE"))?;
-        let mut all = self.0.clone();
-        names(OF_IMAGE).for_each(|name| drop(all.remove(&name)));
-        let closes = Some(("ETCD_REQUIRE_AUTH", "true")).filter(|_| !self.is_yes(ALLOW_OPEN));
-        let has_archive = self.get("ETCD_BACKUP_URL").is_some() && self.is_yes("ETCD_REJOIN");
-        let guards = Some(("ETCD_BACKUP_GUARD", "true")).filter(|_| has_archive);
-        for (name, value) in DEFAULTS.into_iter().chain(closes).chain(guards) {
-            if !has_flag(name) {
-                all.entry(name.to_owned())
+        self.check(has_flag(args, "ETCD_CONFIG_FILE"))?;
+        let mut environment = self.0.clone();
+        for name in names(OF_IMAGE) {
+            environment.remove(&name);
+        }
+        let mut set_default = |name: &str, value: &str| {
+            if !has_flag(args, name) {
+                environment
+                    .entry(name.to_owned())
                     .or_insert_with(|| value.to_owned());
             }
+        };
+        for (name, value) in DEFAULTS {
+            set_default(name, value);
         }
-        if let Some(list) = all.get_mut("ETCD_INITIAL_CLUSTER") {
+        if !self.is_yes(ALLOW_OPEN) {
+            set_default("ETCD_REQUIRE_AUTH", "true");
+        }
+        if self.get("ETCD_BACKUP_URL").is_some() && self.is_yes("ETCD_REJOIN") {
+            set_default("ETCD_BACKUP_GUARD", "true");
+        }
+        if let Some(list) = environment.get_mut("ETCD_INITIAL_CLUSTER") {
             let members = self.initial_cluster().into_iter();
             *list = Vec::from_iter(members.map(|(name, url)| format!("{name}={url}"))).join(",");
         }
-        // The charts say `existing` after any upgrade, also after the one that asks for a restore. Members that rejoin found a
-        // cluster only if all of them are empty.
+        // The charts say `existing` after any upgrade, also after the one that asks for a restore. Members that rejoin
+        // bootstrap a cluster only if all of them are empty.
         if self.get("ETCD_INITIAL_SNAPSHOT").is_some() || self.is_yes("ETCD_BACKUP_RESTORE") {
-            all.remove(STATE);
+            environment.remove(STATE);
         }
-        // Some releases of Bitnami's image ignore this variable.
+        // Some releases of Bitnami's image ignore this variable, so the data may be in the default directory.
         let has_data = |dir: &str| Path::new(dir).join("member").exists();
-        if let Some(dir) = all
-            .get_mut("ETCD_DATA_DIR")
-            .filter(|dir| !has_data(dir) && has_data(DATA_DIR))
+        if let Some(dir) = environment.get_mut("ETCD_DATA_DIR")
+            && !has_data(dir)
+            && has_data(DATA_DIR)
         {
             DATA_DIR.clone_into(dir);
         }
-        Ok(all)
+        Ok(environment)
     }
 
+    /// Fails if the server would run without a root password by accident, or if an unsupported feature is configured.
     fn check(&self, has_config_flag: bool) -> Result<(), String> {
         if self.get(PASSWORD).is_none() && !self.is_yes(ALLOW_OPEN) {
             return Err(format!(
@@ -184,21 +193,37 @@ impl Variables {
     }
 }
 
+/// Returns true if `args` contain the server flag that corresponds to an `ETCD_` variable.
+fn has_flag(args: &[Vec<u8>], variable: &str) -> bool {
+    let flag = variable["ETCD_".len()..].to_lowercase().replace('_', "-");
+    args.iter().any(|arg| {
+        let arg = String::from_utf8_lossy(arg);
+        let name = arg.trim_start_matches('-').split('=').next();
+        arg.starts_with('-') && name == Some(&flag)
+    })
+}
+
 fn names(list: &str) -> impl Iterator<Item = String> {
     list.split_whitespace().map(|name| format!("ETCD_{name}"))
 }
 
-/// Splits the first of some URLs into scheme, host and port.
-pub(super) fn parts(urls: &str) -> (&str, &str, &str) {
+pub(super) struct UrlParts<'a> {
+    pub(super) scheme: &'a str,
+    pub(super) host: &'a str,
+    port: &'a str,
+}
+
+/// Splits the first of some comma-separated URLs into its parts.
+pub(super) fn url_parts(urls: &str) -> UrlParts<'_> {
     let url = urls.split(',').next().unwrap_or(urls).trim_end_matches('/');
     let (scheme, address) = url.split_once("://").unwrap_or(("http", url));
     let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
-    (scheme, host, port)
+    UrlParts { scheme, host, port }
 }
 
 /// Returns the first of some URLs with another host.
 pub(super) fn with_host(urls: &str, host: &str) -> String {
-    let (scheme, _, port) = parts(urls);
+    let UrlParts { scheme, port, .. } = url_parts(urls);
     format!("{scheme}://{host}:{port}")
 }
 

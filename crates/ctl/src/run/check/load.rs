@@ -63,6 +63,7 @@ impl Load {
             next_at: Cell::new(begun),
             started: Cell::new(0),
             report: RefCell::new(Report {
+                // There are no clients only if a signal arrived while they were connecting.
                 is_interrupted: clients.is_empty(),
                 ..Report::default()
             }),
@@ -127,11 +128,8 @@ impl Run {
     /// Sends puts through `client`, one at a time, until the load ends. Records each result in the report.
     async fn work(self: Rc<Self>, client: Client) {
         while let Some(number) = self.next_put().await {
-            let mut key = [
-                &self.prefix[..],
-                &self.random.hash_one(number).to_be_bytes(),
-            ]
-            .concat();
+            let random_suffix = self.random.hash_one(number).to_be_bytes();
+            let mut key = [&self.prefix[..], &random_suffix].concat();
             key.resize(self.prefix.len() + self.load.key_bytes, 0);
             let request = PutRequest {
                 key: key.into(),
@@ -142,11 +140,10 @@ impl Run {
             let result = client
                 .call::<_, PutResponse>("KV/Put", &request, deadline(), RetryPolicy::NonRepeatable)
                 .await;
-            self.report.borrow_mut().record(
-                result
-                    .map(|_| sent.elapsed())
-                    .map_err(|error| error.to_string()),
-            );
+            let latency = result
+                .map(|_| sent.elapsed())
+                .map_err(|error| error.to_string());
+            self.report.borrow_mut().record(latency);
         }
     }
 
@@ -160,20 +157,25 @@ impl Run {
                 per_second,
                 duration,
             } => {
-                let at = self.next_at.get().max(Instant::now() - CATCH_UP_MAX);
-                if at >= self.begun + duration {
+                let due = self.next_at.get().max(Instant::now() - CATCH_UP_MAX);
+                if due >= self.begun + duration {
                     return None;
                 }
-                self.next_at.set(at + Duration::from_secs(1) / per_second);
-                tokio::time::sleep_until(at).await;
+                self.next_at.set(due + Duration::from_secs(1) / per_second);
+                tokio::time::sleep_until(due).await;
             }
         }
-        (!self.report.borrow().is_interrupted).then(|| self.started.replace(self.started.get() + 1))
+        if self.report.borrow().is_interrupted {
+            return None;
+        }
+        let number = self.started.get();
+        self.started.set(number + 1);
+        Some(number)
     }
 
     /// Returns the text of the progress bar.
     fn progress(&self) -> String {
-        let (done, all, unit) = match self.load.limit {
+        let (done, total, unit) = match self.load.limit {
             Limit::Count(count) => (self.started.get().into(), count.into(), "keys"),
             Limit::Rate { duration, .. } => (
                 self.begun.elapsed().min(duration).as_secs(),
@@ -183,14 +185,14 @@ impl Run {
         };
         let bar: String = (0..PROGRESS_COLUMNS)
             .map(|column| {
-                if column * all < done * PROGRESS_COLUMNS {
+                if column * total < done * PROGRESS_COLUMNS {
                     '='
                 } else {
                     ' '
                 }
             })
             .collect();
-        format!("[{bar}] {done} / {all} {unit}")
+        format!("[{bar}] {done} / {total} {unit}")
     }
 }
 
@@ -220,14 +222,12 @@ impl Report {
             Err(error) => {
                 let has_room =
                     self.errors.len() < ERROR_KINDS_MAX || self.errors.contains_key(&error);
-                *self
-                    .errors
-                    .entry(if has_room {
-                        error
-                    } else {
-                        "other errors".to_owned()
-                    })
-                    .or_default() += 1;
+                let kind = if has_room {
+                    error
+                } else {
+                    "other errors".to_owned()
+                };
+                *self.errors.entry(kind).or_default() += 1;
             }
         }
     }
@@ -238,8 +238,9 @@ impl Report {
 
     pub(super) fn stddev_seconds(&self) -> f64 {
         let count = f64::from(self.puts.max(1));
-        (self.sum_of_squares / count - (self.sum_seconds / count).powi(2))
-            .max(0.0)
-            .sqrt()
+        let mean = self.sum_seconds / count;
+        let variance = self.sum_of_squares / count - mean.powi(2);
+        // Rounding can make the variance slightly negative.
+        variance.max(0.0).sqrt()
     }
 }

@@ -109,22 +109,22 @@ pub(super) async fn datascale(invocation: Invocation) -> Outcome {
     let report = load.run(&s, &mut interrupt).await?;
     // Differs from etcd: the keys are also deleted if the metric is missing or the check is interrupted.
     let after = memory_bytes(&s, "after").await;
-    compact(&s, delete_keys(&s).await?).await?;
+    let revision = delete_keys(&s).await?;
+    compact(&s, revision).await?;
     defragment(&s).await?;
     let megabytes = (after? - before) / f64::from(1 << 20);
-    match error_lines(&report) {
-        _ if report.is_interrupted => Err(Failure::new(
+    if report.is_interrupted {
+        return Err(Failure::new(
             exit_status::INTERRUPTED,
             "the check was interrupted",
-        )),
-        errors if errors.is_empty() => conclude(
-            &[format!(
-                "PASS: Approximate system memory used : {megabytes:.2} MB."
-            )],
-            true,
-        ),
-        errors => conclude(&errors, false),
+        ));
     }
+    let errors = error_lines(&report);
+    if !errors.is_empty() {
+        return conclude(&errors, false);
+    }
+    let verdict = format!("PASS: Approximate system memory used : {megabytes:.2} MB.");
+    conclude(&[verdict], true)
 }
 
 /// Returns the lines of the result, and true if the check has passed.
@@ -132,6 +132,7 @@ fn perf_verdict(report: &Report, wanted_rate: u32) -> (Vec<String>, bool) {
     let rate = report.puts_per_second();
     let slowest = report.slowest_seconds;
     let stddev = report.stddev_seconds();
+    // Each check: whether it passed, its text for a pass, its text for a failure, and the measured value.
     let checks = [
         (
             rate / f64::from(wanted_rate) > RATE_SHARE_MIN,
@@ -153,21 +154,30 @@ fn perf_verdict(report: &Report, wanted_rate: u32) -> (Vec<String>, bool) {
         ),
     ];
     let mut lines = error_lines(report);
-    let has_passed = lines.is_empty() && checks.iter().all(|(is_good, ..)| *is_good);
-    lines.extend(checks.map(|(is_good, good, bad, value)| {
-        format!("{} {value}", if is_good { good } else { bad })
-    }));
+    let mut has_passed = lines.is_empty();
+    for (is_within_limit, pass_text, fail_text, value) in checks {
+        has_passed &= is_within_limit;
+        let text = if is_within_limit {
+            pass_text
+        } else {
+            fail_text
+        };
+        lines.push(format!("{text} {value}"));
+    }
     lines.push(if has_passed { "PASS" } else { "FAIL" }.to_owned());
     (lines, has_passed)
 }
 
+/// Returns a heading and a line for each kind of error, or no lines if all puts succeeded.
 fn error_lines(report: &Report) -> Vec<String> {
-    let head = (!report.errors.is_empty()).then(|| "FAIL: too many errors".to_owned());
-    let errors = report
-        .errors
-        .iter()
-        .map(|(error, count)| format!("FAIL: ERROR({error}) -> {count}"));
-    head.into_iter().chain(errors).collect()
+    if report.errors.is_empty() {
+        return Vec::new();
+    }
+    let mut lines = vec!["FAIL: too many errors".to_owned()];
+    for (error, count) in &report.errors {
+        lines.push(format!("FAIL: ERROR({error}) -> {count}"));
+    }
+    lines
 }
 
 /// Prints the result lines of a check, and fails the command unless `has_passed`.
@@ -200,9 +210,12 @@ async fn check_prefix_is_unused(s: &Connected, mark: &str) -> Outcome {
     }
     // Differs from etcd, whose command deletes other keys if the shell splits or expands the prefix.
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/_.:-".contains(c);
-    let word = match s.flags.string("prefix") {
-        text if text.starts_with(|c| c != '-') && text.chars().all(is_plain) => text,
-        text => format!("-- {}", quote_word(&text)),
+    let text = s.flags.string("prefix");
+    let needs_quoting = text.is_empty() || text.starts_with('-') || !text.chars().all(is_plain);
+    let word = if needs_quoting {
+        format!("-- {}", quote_word(&text))
+    } else {
+        text
     };
     Err(Failure::invalid_input(format!(
         "prefix {} has keys. Delete with {mark}etcdctl del --prefix {word}{mark} first",
@@ -266,12 +279,10 @@ async fn compact(s: &Connected, revision: i64) -> Outcome {
 
 /// Defragments all endpoints if `--auto-defrag` is set.
 async fn defragment(s: &Connected) -> Outcome {
-    for endpoint in s
-        .settings
-        .endpoints
-        .iter()
-        .filter(|_| s.flags.bool("auto-defrag"))
-    {
+    if !s.flags.bool("auto-defrag") {
+        return Ok(());
+    }
+    for endpoint in &s.settings.endpoints {
         line(&format!("Defragmenting {endpoint:?}"));
         let client = client_for_endpoint(&s.settings, endpoint)
             .await

@@ -13,10 +13,13 @@ use super::responses::NoResponse;
 
 const READ_CHECK: &str = "/readyz/linearizable_read";
 const RESPONSE_BYTES_MAX: u64 = 16 << 20;
+const REASON_CHARS_MAX: usize = 500;
 /// Stands for a leader whose id the metrics do not tell.
 pub(super) const OTHER_MEMBER: u64 = u64::MAX;
 
-/// Returns the member at an endpoint, or the reason why there is none. That of a member which starts says what it waits for.
+/// Examines the member at an endpoint over HTTP, and derives its status from its metrics and its `/health` page.
+///
+/// Fails if no member responds. For a member that is still starting, the reason says what it waits for.
 pub(super) async fn health_check(
     settings: &Settings,
     endpoint: &str,
@@ -34,15 +37,15 @@ pub(super) async fn health_check(
             })?;
         Ok::<_, NoResponse>(String::from_utf8_lossy(&response.body).into_owned())
     };
-    let (text, health) = tokio::join!(get("/metrics"), get("/health?serializable=true"));
-    let text = text?;
-    let health = health.unwrap_or_default();
-    let metrics = Metrics::parse(&text);
+    let (metrics_page, health_page) =
+        tokio::join!(get("/metrics"), get("/health?serializable=true"));
+    let metrics_page = metrics_page?;
+    let health_page = health_page.unwrap_or_default();
+    let metrics = Metrics::parse(&metrics_page);
     let Some(id) = ids(&metrics, "etcd_server_id").next() else {
-        let first = text.lines().next().unwrap_or("empty response");
-        return Err(NoResponse::because(String::from_iter(
-            first.chars().take(500),
-        )));
+        let first_line = metrics_page.lines().next().unwrap_or("empty response");
+        let reason = String::from_iter(first_line.chars().take(REASON_CHARS_MAX));
+        return Err(NoResponse::because(reason));
     };
     let is_set = |name| metrics.value(name) > Some(0.0);
     #[expect(
@@ -51,22 +54,22 @@ pub(super) async fn health_check(
     )]
     let number = |name| metrics.value(name).unwrap_or(0.0) as i64;
     let alarms = ["NOSPACE", "CORRUPT"].into_iter();
-    let alarms = alarms.filter(|alarm| health.contains(alarm));
+    let alarms = alarms.filter(|alarm| health_page.contains(alarm));
     let loss = is_set("quorate_server_files_lost").then_some(LOST_FILES);
+    let leader = if !is_set("etcd_server_has_leader") {
+        0
+    } else if is_set("etcd_server_is_leader") {
+        id
+    } else {
+        OTHER_MEMBER
+    };
     let status = pb::StatusResponse {
         header: Some(pb::ResponseHeader {
             member_id: id,
             revision: number("etcd_debugging_mvcc_current_revision"),
             ..Default::default()
         }),
-        leader: match (
-            is_set("etcd_server_has_leader"),
-            is_set("etcd_server_is_leader"),
-        ) {
-            (false, _) => 0,
-            (true, true) => id,
-            (true, false) => OTHER_MEMBER,
-        },
+        leader,
         raft_index: number("etcd_server_proposals_committed_total").unsigned_abs(),
         raft_applied_index: number("etcd_server_proposals_applied_total").unsigned_abs(),
         errors: alarms.chain(loss).map(str::to_owned).collect(),
@@ -91,7 +94,7 @@ pub(super) async fn health_check(
 async fn fails_reads(settings: &Settings, endpoint: &str, timeout: Duration) -> bool {
     let request = http_get_response(settings, endpoint, READ_CHECK, None, RESPONSE_BYTES_MAX);
     match tokio::time::timeout(timeout, request).await {
-        // The URL may serve only gRPC, and an old etcd lacks this check.
+        // Only `[-]` marks a failed check. Other errors prove nothing: the URL may serve only gRPC, or an old etcd.
         Ok(response) => response.is_ok_and(|response| response.body.starts_with(b"[-]")),
         Err(_) => true,
     }

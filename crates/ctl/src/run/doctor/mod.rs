@@ -17,22 +17,25 @@ use crate::terminal::{escape_line, print};
 
 pub(super) use self::survey::Survey;
 
+/// Runs `doctor`: prints the report, and fails if it has any finding.
 pub(super) async fn doctor(mut invocation: Invocation) -> Outcome {
     let (settings, printer) = invocation.prepare().await?;
     let flags = &invocation.flags;
     let mut report = Survey::new(&settings, flags.duration("command-timeout"))
         .report(flags.bool("hashkv"), local_metrics_url(&settings.endpoints))
         .await;
-    let words = connection_flags(flags, &settings);
+    // Suggested commands get this command's connection flags, so that they can be pasted.
+    let connection = connection_flags(flags, &settings);
     for finding in &mut report.findings {
         finding.remedy = finding
             .remedy
-            .replace("quoratectl ", &format!("quoratectl{words} "));
+            .replace("quoratectl ", &format!("quoratectl{connection} "));
         if let Some(command) = &mut finding.command {
-            *command += &match command.contains(" --endpoints ") {
-                true => flags_for_any_endpoint(flags),
-                false => words.clone(),
-            };
+            if command.contains(" --endpoints ") {
+                *command += &flags_for_any_endpoint(flags);
+            } else {
+                *command += &connection;
+            }
         }
     }
     let text = match printer.format {
@@ -40,10 +43,10 @@ pub(super) async fn doctor(mut invocation: Invocation) -> Outcome {
         _ => to_text(&report),
     };
     print(text.as_bytes());
-    let is_content = report.findings.is_empty();
-    is_content
-        .then_some(())
-        .ok_or(Failure::silent(exit_status::ERROR))
+    if !report.findings.is_empty() {
+        return Err(Failure::silent(exit_status::ERROR));
+    }
+    Ok(())
 }
 
 /// Returns the metrics URL of the member in this container, if that is the only endpoint.
@@ -54,11 +57,15 @@ fn local_metrics_url(endpoints: &[String]) -> Option<String> {
         || variable("ETCD_ADVERTISE_CLIENT_URLS")
             .split(',')
             .any(|url| url == endpoint);
+    if !is_local {
+        return None;
+    }
     let urls = variable("ETCD_LISTEN_METRICS_URLS");
-    let url = urls.split(',').find(|url| is_local && !url.is_empty())?;
+    let url = urls.split(',').find(|url| !url.is_empty())?;
     Some(local_url(url))
 }
 
+/// Formats a report: the critical findings or else the verdict, then the quorum, the notes and the other findings.
 fn to_text(report: &Report) -> String {
     let findings = report.findings.iter();
     let (critical, others): (Vec<_>, Vec<_>) =
@@ -102,11 +109,13 @@ fn to_text(report: &Report) -> String {
     text
 }
 
+/// Formats the problem of a finding, with its remedy and its suggested command below.
 fn finding_text(finding: &Finding) -> String {
-    let [problem, remedy] = [&finding.problem, &finding.remedy].map(|text| escape_line(text));
-    let command = finding
-        .command
-        .iter()
-        .map(|command| format!("     {command}\n"));
-    format!("{problem}\n  -> {remedy}\n{}", String::from_iter(command))
+    let problem = escape_line(&finding.problem);
+    let remedy = escape_line(&finding.remedy);
+    let mut text = format!("{problem}\n  -> {remedy}\n");
+    if let Some(command) = &finding.command {
+        let _ = writeln!(text, "     {command}");
+    }
+    text
 }

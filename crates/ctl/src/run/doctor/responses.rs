@@ -38,16 +38,17 @@ impl Responses {
     /// Returns a member as it has responded at the first of its client URLs, or else of `endpoints`, that leads to it.
     pub(super) fn examine(&self, member: pb::Member, endpoints: &[String]) -> Examined {
         let urls = Vec::from_iter(member.client_ur_ls.iter().chain(endpoints));
-        let found = urls.iter().find_map(|url| {
-            let status = self.statuses.get(*url)?.as_ref().ok()?;
-            (status.header?.member_id == member.id).then(|| ((*url).clone(), status.clone()))
+        let reached = urls.iter().find_map(|&url| {
+            let status = self.statuses.get(url)?.as_ref().ok()?;
+            let is_this_member = status.header?.member_id == member.id;
+            is_this_member.then(|| (url.clone(), status.clone()))
         });
-        let Some((endpoint, status)) = found else {
+        let Some((endpoint, status)) = reached else {
             let error = match urls.first().and_then(|url| self.statuses.get(*url)) {
                 Some(Err(error)) => error.clone(),
                 _ => NoResponse::because("a different member responds at its URL"),
             };
-            // Only a given endpoint is known to be meant for this machine.
+            // A refused connection counts only at a given endpoint. Other client URLs may not be meant for this machine.
             let is_given = |url: &String| endpoints.iter().any(|endpoint| url.ends_with(endpoint));
             let is_refusing = error.is_refused && member.client_ur_ls.first().is_some_and(is_given);
             return Examined {
@@ -55,18 +56,20 @@ impl Responses {
                 ..Examined::unseen(member, error.reason)
             };
         };
-        let seen = self.health_check_of(member.id, &endpoint);
+        let check = self.health_check_of(member.id, &endpoint);
         Examined {
-            fails_reads: seen.is_some_and(|seen| seen.fails_reads),
-            was_read: seen.is_some_and(|seen| seen.was_read),
-            metrics: seen.and_then(|seen| seen.metrics.clone()),
+            fails_reads: check.is_some_and(|check| check.fails_reads),
+            was_read: check.is_some_and(|check| check.was_read),
+            metrics: check.and_then(|check| check.metrics.clone()),
             status: Ok(status),
             endpoint,
             ..Examined::unseen(member, String::new())
         }
     }
 
-    /// Prefers the member's own URL, which may lead into another cluster, to the `activity` that it has told through a peer.
+    /// Combines a member's direct responses with the `activity` that a peer relayed from it, if any.
+    ///
+    /// The direct status is preferred, because it shows what clients see: the URL may lead into another cluster.
     pub(super) fn combine(
         &self,
         member: pb::Member,
@@ -74,31 +77,35 @@ impl Responses {
         activity: Option<&MemberActivity>,
     ) -> Examined {
         let direct = self.examine(member.clone(), endpoints);
-        match (activity, direct.status.is_ok()) {
-            (Some(activity), true) => Examined {
+        if let Some(activity) = activity {
+            let relayed = Examined::through_peer(member, activity);
+            if direct.status.is_err() {
+                return relayed;
+            }
+            return Examined {
                 endpoint: direct.endpoint,
                 status: direct.status,
                 fails_reads: direct.fails_reads,
                 was_read: direct.was_read,
-                ..Examined::through_peer(member, activity)
-            },
-            (Some(activity), false) => Examined::through_peer(member, activity),
-            (None, true) => direct,
-            // A member without a leader takes no login.
-            (None, false) => match self.health_check_of(member.id, &direct.endpoint) {
-                Some(seen) => Examined {
-                    member,
-                    ..seen.clone()
-                },
-                None => direct,
-            },
+                ..relayed
+            };
         }
+        // A member without a leader accepts no login, but still responds to the health check.
+        if direct.status.is_err()
+            && let Some(check) = self.health_check_of(member.id, &direct.endpoint)
+        {
+            return Examined {
+                member,
+                ..check.clone()
+            };
+        }
+        direct
     }
 
     /// Returns what a URL shows without a login, if that is the member with this id.
     fn health_check_of(&self, id: u64, url: &str) -> Option<&Examined> {
-        let seen = self.health_checks.get(url)?.as_ref().ok();
-        seen.filter(|seen| seen.member.id == id)
+        let check = self.health_checks.get(url)?.as_ref().ok();
+        check.filter(|check| check.member.id == id)
     }
 
     /// Returns true if no member has responded at a URL.
@@ -109,24 +116,25 @@ impl Responses {
     /// Returns the URLs with the ids of their leaders, if there is more than one leader. One list of members cannot show
     /// that a URL leads into another cluster.
     pub(super) fn different_leaders(&self) -> Option<Vec<(String, u64)>> {
-        let named = Vec::from_iter(self.statuses.keys().filter_map(|url| {
-            let leader = self.status(url)?.leader;
-            (![0, OTHER_MEMBER].contains(&leader)).then(|| (url.clone(), leader))
-        }));
-        let differ = named.windows(2).any(|pair| pair[0].1 != pair[1].1);
-        differ.then_some(named)
+        let mut leaders = Vec::new();
+        for url in self.statuses.keys() {
+            if let Some(status) = self.status(url)
+                && ![0, OTHER_MEMBER].contains(&status.leader)
+            {
+                leaders.push((url.clone(), status.leader));
+            }
+        }
+        let &(_, first_leader) = leaders.first()?;
+        let differ = leaders.iter().any(|&(_, leader)| leader != first_leader);
+        differ.then_some(leaders)
     }
 
+    /// Returns the status that the member at a URL reported, or else the one derived from its health check.
     fn status(&self, url: &str) -> Option<&pb::StatusResponse> {
-        let told = self.statuses.get(url)?.as_ref().ok();
-        told.or_else(|| {
-            self.health_checks
-                .get(url)?
-                .as_ref()
-                .ok()?
-                .status
-                .as_ref()
-                .ok()
-        })
+        if let Ok(status) = self.statuses.get(url)? {
+            return Some(status);
+        }
+        let check = self.health_checks.get(url)?.as_ref().ok()?;
+        check.status.as_ref().ok()
     }
 }

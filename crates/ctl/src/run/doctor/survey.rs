@@ -34,56 +34,54 @@ impl Survey {
         Self { settings, timeout }
     }
 
-    /// `metrics_url` is that of a local member, which is asked if no endpoint responds.
+    /// Examines all members and returns the findings. `metrics_url` is that of a local member, which is asked if no
+    /// endpoint responds.
     pub(super) async fn report(
         &self,
         compares_hashes: bool,
         metrics_url: Option<String>,
     ) -> Report {
-        let lists = self
-            .settings
-            .endpoints
-            .iter()
-            .map(|url| Box::pin(self.list(url)));
-        let listed = match self.settings.endpoints.is_empty() {
-            true => Err(CallError::NoEndpoints),
-            false => select_ok(lists).await.map(|(first, _)| first),
-        };
-        let (client, members) = match listed {
+        let (client, members) = match self.first_list().await {
             Ok(listed) => listed,
             Err(error) => return self.report_without_login(&error, metrics_url).await,
         };
-        let path = format!("{PATH}Activity");
-        let told = self
-            .call::<_, String>(&client, &path, "\"health\"".to_owned())
-            .await;
-        let told: Vec<MemberActivity> = told
-            .ok()
-            .and_then(|json| serde_json::from_str(&json).ok())
-            .unwrap_or_default();
-        let activity = |id| told.iter().find(|one| one.id == id && one.error.is_none());
+        let activities = self.activities(&client).await;
+        let activity_of = |id| {
+            activities
+                .iter()
+                .find(|activity| activity.id == id && activity.error.is_none())
+        };
+        // If all members have reported through a peer, their own URLs only confirm that, and get a short timeout.
         let brief = self.brief();
-        let have_all_told = members.iter().all(|member| activity(member.id).is_some());
-        let survey = if have_all_told { &brief } else { self };
+        let have_all_reported = members
+            .iter()
+            .all(|member| activity_of(member.id).is_some());
+        let survey = if have_all_reported { &brief } else { self };
         let responses = survey.ask(&self.urls(&members)).await;
         let mut members = Vec::from_iter(members.into_iter().map(|member| {
-            let activity = activity(member.id);
+            let activity = activity_of(member.id);
             responses.combine(member, &self.settings.endpoints, activity)
         }));
         members.sort_by(|a, b| a.member.name.cmp(&b.member.name));
-        // A member of Quorate that is connected would have responded through the others.
+        // A connected Quorate member would have responded through the others.
         mark_connected(&mut members, |id| {
-            told.iter()
+            activities
+                .iter()
                 .all(|activity| activity.id != id || activity.is_foreign)
         });
         let mut report = Report::of(&members, now_s());
-        match compares_hashes {
-            true => self.compare_hashes(&members, &mut report).await,
-            false => report.note_uncompared_members(&members),
+        if compares_hashes {
+            self.compare_hashes(&members, &mut report).await;
+        } else {
+            report.note_uncompared_members(&members);
         }
         brief.check_leaders(&responses, &mut report).await;
-        // Otherwise a silent endpoint is most likely that of a member which has its finding.
-        if report.findings.iter().all(|found| found.check != "member") {
+        // If a member has a finding, a silent endpoint is most likely its own, and needs no second one.
+        if report
+            .findings
+            .iter()
+            .all(|finding| finding.check != "member")
+        {
             let endpoints = BTreeSet::from_iter(&self.settings.endpoints);
             for url in endpoints.into_iter().filter(|url| responses.is_silent(url)) {
                 let problem = format!("no member is reachable at {url}");
@@ -93,6 +91,28 @@ impl Survey {
             }
         }
         report
+    }
+
+    /// Asks all endpoints for the member list. Returns the first list that arrives, with a client for that endpoint.
+    async fn first_list(&self) -> Result<(Client, Vec<pb::Member>), CallError> {
+        let endpoints = &self.settings.endpoints;
+        if endpoints.is_empty() {
+            return Err(CallError::NoEndpoints);
+        }
+        let lists = endpoints.iter().map(|url| Box::pin(self.list(url)));
+        let (first, _) = select_ok(lists).await?;
+        Ok(first)
+    }
+
+    /// Returns the health of all members, as the one behind `client` collects it from its peers. The list is empty if
+    /// the call fails, as it does with etcd.
+    async fn activities(&self, client: &Client) -> Vec<MemberActivity> {
+        let path = format!("{PATH}Activity");
+        let request = "\"health\"".to_owned();
+        match self.call::<_, String>(client, &path, request).await {
+            Ok(json) => serde_json::from_str(&json).unwrap_or_default(),
+            Err(_) => Vec::new(),
+        }
     }
 
     /// Asks one member at a time for its hash at the newest revision that all have, because a hash can delay etcd's writes.
@@ -112,10 +132,8 @@ impl Survey {
                 )
                 .await
             };
-            hashes.push((
-                member,
-                hash.await.map_err(|error: CallError| error.to_string()),
-            ));
+            let hash = hash.await.map_err(|error: CallError| error.to_string());
+            hashes.push((member, hash));
         }
         report.check_hashes(revision, &hashes);
     }
@@ -126,9 +144,8 @@ impl Survey {
         anonymous.settings.credentials = None;
         let mut responses = self.ask_with(&self.urls(&[]), &anonymous).await;
         if responses.health_checks.values().all(Result::is_err) {
-            responses
-                .health_checks
-                .extend(self.health_checks(&BTreeSet::from_iter(metrics_url)).await);
+            let local_checks = self.health_checks(&BTreeSet::from_iter(metrics_url)).await;
+            responses.health_checks.extend(local_checks);
         }
         let mut report = report_of_health_checks(&responses.health_checks);
         anonymous.check_leaders(&responses, &mut report).await;
@@ -150,13 +167,13 @@ impl Survey {
 
     /// Adds a finding if the leaders behind the URLs differ, and still do after the time of an election.
     async fn check_leaders(&self, responses: &Responses, report: &mut Report) {
-        let Some(named) = responses.different_leaders() else {
+        let Some(leaders) = responses.different_leaders() else {
             return;
         };
         tokio::time::sleep(SETTLE_TIME).await;
-        let urls = named.into_iter().map(|(url, _)| url).collect();
-        if let Some(named) = self.ask(&urls).await.different_leaders() {
-            report.add_split(&named);
+        let urls = leaders.into_iter().map(|(url, _)| url).collect();
+        if let Some(leaders) = self.ask(&urls).await.different_leaders() {
+            report.add_split(&leaders);
         }
     }
 
@@ -182,25 +199,26 @@ impl Survey {
         self.ask_with(urls, self).await
     }
 
-    /// Asks for the statuses with the settings of `caller`. A call would wait for a closed port to open, so a refusal ends it.
+    /// Requests the status and the health check of each URL in parallel, the status with the settings of `caller`.
     async fn ask_with(&self, urls: &BTreeSet<String>, caller: &Self) -> Responses {
         let ask = async |url: &String| {
-            let seen = async {
+            // The status call would wait for a closed port to open. So a refused connection of the health check is the
+            // only outer error, with which `try_join!` cancels that call.
+            let check = async {
                 match health_check(&self.settings, url, self.timeout).await {
                     Err(error) if error.is_refused => Err(error),
-                    seen => Ok(seen),
+                    check => Ok(check),
                 }
             };
             let status = async {
-                Ok(caller
-                    .status(url)
-                    .await
-                    .map_err(|error| NoResponse::because(error.to_string())))
+                let status = caller.status(url).await;
+                Ok(status.map_err(|error| NoResponse::because(error.to_string())))
             };
-            let both = tokio::try_join!(status, seen);
-            let (status, seen) =
-                both.unwrap_or_else(|refusal| (Err(refusal.clone()), Err(refusal)));
-            ((url.clone(), status), (url.clone(), seen))
+            let (status, check) = match tokio::try_join!(status, check) {
+                Ok(both) => both,
+                Err(refusal) => (Err(refusal.clone()), Err(refusal)),
+            };
+            ((url.clone(), status), (url.clone(), check))
         };
         let (statuses, health_checks) = join_all(urls.iter().map(ask)).await.into_iter().unzip();
         Responses {
@@ -315,17 +333,18 @@ fn silent_peer_ids(members: &[Examined]) -> BTreeSet<u64> {
     peer_ids
 }
 
-/// Marks those members that have told nothing, that `may_be_silent`, and that a member of Quorate is connected to. etcd
-/// also counts a frozen peer as connected.
+/// Sets `is_only_connected` for each member that has no status, if a Quorate member is connected to it and `may_be_silent`
+/// accepts its ID. The connections of etcd members are ignored, because etcd also counts a frozen peer as connected.
 fn mark_connected(members: &mut [Examined], may_be_silent: impl Fn(u64) -> bool) {
+    // Only Quorate has this metric.
     let is_quorate = |other: &&Examined| {
         let metrics = other.metrics.as_ref();
         metrics.is_some_and(|metrics| metrics.value("quorate_backend_damaged_values").is_some())
     };
     for at in 0..members.len() {
         let id = members[at].member.id;
-        let mut witnesses = members.iter().filter(is_quorate);
-        let is_reached = witnesses.any(|other| other.reaches(id) == Some(true));
+        let mut quorate_members = members.iter().filter(is_quorate);
+        let is_reached = quorate_members.any(|other| other.reaches(id) == Some(true));
         members[at].is_only_connected =
             members[at].status.is_err() && is_reached && may_be_silent(id);
     }

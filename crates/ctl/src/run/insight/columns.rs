@@ -2,33 +2,33 @@
 
 use quorate_core::humanized;
 
-/// Formats rows below their heads. The first `numbers` columns are aligned to the right, and the last one is not padded.
+/// Formats rows below their headings. The first `number_columns` columns are right-aligned, and the last one is not padded.
 pub(in crate::run) fn table(
     heads: &[&str],
-    numbers: usize,
+    number_columns: usize,
     rows: impl IntoIterator<Item = Vec<String>>,
 ) -> String {
-    let heads = Vec::from_iter(heads.iter().map(|head| (*head).to_owned()));
-    let rows = Vec::from_iter([heads].into_iter().chain(rows));
-    let width = |column: usize| {
-        rows.iter()
-            .map(|row| row[column].chars().count())
-            .max()
-            .unwrap_or(0)
+    let mut lines = vec![Vec::from_iter(heads.iter().map(|head| (*head).to_owned()))];
+    lines.extend(rows);
+    let column_width = |column: usize| {
+        let widths = lines.iter().map(|line| line[column].chars().count());
+        widths.max().unwrap_or(0)
     };
-    let widths = Vec::from_iter((0..rows[0].len()).map(width));
-    let line = |row: &Vec<String>| {
-        let cells = row
-            .iter()
-            .zip(&widths)
-            .enumerate()
-            .map(|(column, (cell, width))| match column < numbers {
-                true => format!("{cell:>width$}"),
-                false => format!("{cell:<width$}"),
-            });
-        Vec::from_iter(cells).join("  ").trim_end().to_owned() + "\n"
-    };
-    rows.iter().map(line).collect()
+    let widths = Vec::from_iter((0..heads.len()).map(column_width));
+    let mut text = String::new();
+    for line in &lines {
+        let mut cells = Vec::new();
+        for (column, (cell, width)) in line.iter().zip(&widths).enumerate() {
+            if column < number_columns {
+                cells.push(format!("{cell:>width$}"));
+            } else {
+                cells.push(format!("{cell:<width$}"));
+            }
+        }
+        text += cells.join("  ").trim_end();
+        text.push('\n');
+    }
+    text
 }
 
 /// Cuts the middle out of a text that has more than `width` characters.
@@ -37,12 +37,12 @@ pub(in crate::run) fn shorten(text: &str, width: usize) -> String {
     if len <= width {
         return text.to_owned();
     }
-    let head = width / 2;
-    text.chars()
-        .take(head)
-        .chain(['…'])
-        .chain(text.chars().skip(len + head + 1 - width.max(1)))
-        .collect()
+    let head_len = width / 2;
+    // One character is left for the ellipsis.
+    let tail_len = width.saturating_sub(head_len + 1);
+    let head = text.chars().take(head_len);
+    let tail = text.chars().skip(len - tail_len);
+    head.chain(['…']).chain(tail).collect()
 }
 
 /// Formats a size, with a sign if it is negative.
@@ -56,6 +56,7 @@ pub(super) fn bytes(size: i64) -> String {
 
 /// Formats a rate in at most five characters, with `-` for none.
 pub(in crate::run) fn rate(value: f64) -> String {
+    // Each threshold is the lowest value that rounds up to the next format: 999.5 is `1.0k`, and 99,950 is `100k`.
     let units = [(1e9, "G"), (1e6, "M"), (1e3, "k")];
     match units.into_iter().find(|(size, _)| value >= 0.9995 * size) {
         Some((size, unit)) if value < 99.95 * size => format!("{:.1}{unit}", value / size),

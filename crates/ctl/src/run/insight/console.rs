@@ -37,34 +37,22 @@ struct Console<'a> {
     secret: String,
 }
 
+/// Runs `console`: prints the URL with a new secret, and serves requests until a signal arrives.
 pub(in crate::run) async fn console(invocation: Invocation) -> Outcome {
-    let address = invocation
-        .flags
-        .string("listen")
-        .replace("localhost:", "127.0.0.1:")
-        .parse()
-        .ok();
-    let address = address.filter(|address: &SocketAddr| address.ip().is_loopback());
-    let address = address.ok_or_else(|| {
-        Failure::bad_args("--listen must be a loopback address with a port, such as 127.0.0.1:8080")
-    })?;
+    let address = loopback_address(&invocation.flags.string("listen"))?;
     let s = invocation.connect().await?;
+    // A cluster that cannot be reached is reported before a URL is printed.
     member_list(&s, false).await?;
     let cannot_listen = |error| Failure::error(format!("cannot listen on {address}: {error}"));
     let listener = TcpListener::bind(address).await.map_err(cannot_listen)?;
     let mut random = [0; 16];
     getrandom::fill(&mut random).map_err(|error| Failure::error(error.to_string()))?;
+    let login = s.flags.string("user");
     let console = Console {
         cluster: Remote::new(&s),
         session: Session {
             source: s.settings.endpoints.join(", "),
-            user: s
-                .flags
-                .string("user")
-                .split(':')
-                .next()
-                .unwrap_or_default()
-                .to_owned(),
+            user: login.split(':').next().unwrap_or_default().to_owned(),
             connection_flags: Some(connection_flags(&s.flags, &s.settings)),
             has_login: false,
             allows_edits: s.flags.bool("allow-edits"),
@@ -73,14 +61,8 @@ pub(in crate::run) async fn console(invocation: Invocation) -> Outcome {
         secret: format!("{:032x}", u128::from_le_bytes(random)),
     };
     let mut interrupt = Interrupt::unless_ignored()?;
-    print(
-        format!(
-            "http://{}{PATH}#secret={}\n",
-            listener.local_addr().map_err(cannot_listen)?,
-            console.secret
-        )
-        .as_bytes(),
-    );
+    let bound = listener.local_addr().map_err(cannot_listen)?;
+    print(format!("http://{bound}{PATH}#secret={}\n", console.secret).as_bytes());
     print_error(
         "Open this URL in a browser. Anyone who uses it has this command's permissions until you press Ctrl-C.",
     );
@@ -89,8 +71,13 @@ pub(in crate::run) async fn console(invocation: Invocation) -> Outcome {
         tokio::select! {
             accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
                 Ok((socket, _)) => {
-                    let service = service_fn(async |request| Ok::<_, Infallible>(console.respond(request).await.map(Full::new)));
-                    connections.push(http1::Builder::new().timer(TokioTimer::new()).serve_connection(TokioIo::new(socket), service));
+                    let service = service_fn(async |request| {
+                        let response = console.respond(request).await;
+                        Ok::<_, Infallible>(response.map(Full::new))
+                    });
+                    let mut server = http1::Builder::new();
+                    server.timer(TokioTimer::new());
+                    connections.push(server.serve_connection(TokioIo::new(socket), service));
                 }
                 Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
             },
@@ -100,7 +87,21 @@ pub(in crate::run) async fn console(invocation: Invocation) -> Outcome {
     }
 }
 
+/// Parses the value of `--listen`, which must be a loopback address with a port.
+fn loopback_address(listen: &str) -> Outcome<SocketAddr> {
+    match listen
+        .replace("localhost:", "127.0.0.1:")
+        .parse::<SocketAddr>()
+    {
+        Ok(address) if address.ip().is_loopback() => Ok(address),
+        _ => Err(Failure::bad_args(
+            "--listen must be a loopback address with a port, such as 127.0.0.1:8080",
+        )),
+    }
+}
+
 impl Console<'_> {
+    /// Serves a page to anyone, or an API call to a client that sends the secret.
     async fn respond(&self, request: Request<Incoming>) -> Response<Bytes> {
         let (head, body) = request.into_parts();
         let name = match Access::default().route(&head, false) {
@@ -111,11 +112,11 @@ impl Console<'_> {
             .headers
             .get("authorization")
             .map_or(&[][..], |value| value.as_bytes());
-        // The time of this does not tell how much is right.
+        // The comparison takes constant time, so that it does not reveal how much of the secret is right.
         let difference = given
             .iter()
             .zip(self.secret.bytes())
-            .fold(0, |sum, (a, b)| sum | a ^ b);
+            .fold(0, |bits, (given, secret)| bits | (given ^ secret));
         if difference != 0 || given.len() != self.secret.len() {
             return error_response(
                 StatusCode::UNAUTHORIZED,

@@ -17,6 +17,7 @@ use crate::terminal::show_progress;
 /// Size from which history or free space gets advice, if it is also most of the file.
 const ADVICE_BYTES_MIN: i64 = 10_000_000;
 
+/// Runs `du`: prints the database usage under a prefix.
 pub(in crate::run) async fn du(invocation: Invocation) -> Outcome {
     if invocation.args.len() > 1 {
         return Err(Failure::bad_args("du takes at most one prefix"));
@@ -31,12 +32,10 @@ pub(in crate::run) async fn du(invocation: Invocation) -> Outcome {
         false => space(&cluster, prefix).await,
     };
     let mut space = space_of(&prefix).await;
+    // If nothing is stored under the prefix, it may have been pasted from this command's output.
     let pasted = from_printed(prefix.strip_suffix(b"*").unwrap_or(&prefix));
-    if pasted != prefix
-        && space
-            .as_ref()
-            .is_ok_and(|space| space.root.sizes == Sizes::default())
-    {
+    let is_unused = matches!(&space, Ok(space) if space.root.sizes == Sizes::default());
+    if is_unused && pasted != prefix {
         space = space_of(&pasted).await;
     }
     show_progress("");
@@ -50,8 +49,9 @@ pub(in crate::run) async fn du(invocation: Invocation) -> Outcome {
     Ok(())
 }
 
+/// Formats at most `limit` of the `rows` and their total, followed by the limited prefixes and remarks.
 fn to_text(space: &Space, rows: &[Node], limit: usize) -> String {
-    let known = |text: String| {
+    let if_history_known = |text: String| {
         if space.has_history {
             text
         } else {
@@ -60,22 +60,15 @@ fn to_text(space: &Space, rows: &[Node], limit: usize) -> String {
     };
     let cells = |row: &Node, name: String| {
         let sizes = row.sizes;
-        let growth = format!(
-            "{}{}",
-            if sizes.growth_bytes > 0 { "+" } else { "" },
-            bytes(sizes.growth_bytes)
-        );
-        let history = [
-            bytes(sizes.history_bytes),
-            growth,
-            bytes(sizes.written_bytes),
+        let growth_sign = if sizes.growth_bytes > 0 { "+" } else { "" };
+        vec![
+            sizes.keys.to_string(),
+            bytes(sizes.live_bytes),
+            if_history_known(bytes(sizes.history_bytes)),
+            if_history_known(format!("{growth_sign}{}", bytes(sizes.growth_bytes))),
+            if_history_known(bytes(sizes.written_bytes)),
+            name,
         ]
-        .map(known);
-        [sizes.keys.to_string(), bytes(sizes.live_bytes)]
-            .into_iter()
-            .chain(history)
-            .chain([name])
-            .collect()
     };
     let name = |row: &Node| match row.kind {
         Kind::Key => row.name.clone(),
@@ -83,26 +76,21 @@ fn to_text(space: &Space, rows: &[Node], limit: usize) -> String {
         Kind::Rest => format!("{}* (others)", row.name),
     };
     let shown = rows.iter().take(limit).map(|row| cells(row, name(row)));
-    let total = cells(
-        &space.root,
-        if rows.len() > limit {
-            format!("total, including {} more rows", rows.len() - limit)
-        } else {
-            "total".to_owned()
-        },
-    );
-    let text = table(
-        &[
-            "KEYS",
-            "LIVE",
-            "HISTORY",
-            "GROWTH",
-            "WRITTEN",
-            "PREFIX OR KEY",
-        ],
-        5,
-        shown.chain([total]),
-    );
+    let total_name = if rows.len() > limit {
+        format!("total, including {} more rows", rows.len() - limit)
+    } else {
+        "total".to_owned()
+    };
+    let total = cells(&space.root, total_name);
+    let heads = [
+        "KEYS",
+        "LIVE",
+        "HISTORY",
+        "GROWTH",
+        "WRITTEN",
+        "PREFIX OR KEY",
+    ];
+    let text = table(&heads, 5, shown.chain([total]));
     let alarm = if space.is_full {
         "Writes are refused: the database is full (alarm NOSPACE).\n\n"
     } else {
@@ -115,29 +103,32 @@ fn to_text(space: &Space, rows: &[Node], limit: usize) -> String {
 /// Returns the usage of the prefixes with limits, if there are any.
 fn limit_table(rows: &[Limited], limit: usize) -> String {
     let cells = |row: &Limited| {
-        let usage = |resource: Resource| match (
-            resource.show(row.used.of(resource)),
-            row.limits.of(resource),
-        ) {
-            (used, 0) => used,
-            (used, limit) => format!("{used} / {}", resource.show(limit)),
+        let usage = |resource: Resource| {
+            let used = resource.show(row.used.of(resource));
+            match row.limits.of(resource) {
+                0 => used,
+                allowed => format!("{used} / {}", resource.show(allowed)),
+            }
         };
-        let state = match (row.reached.is_some(), row.is_enforced) {
-            (true, true) => "at its limit",
-            (true, false) => "warning",
-            (false, _) if row.rule == GUARD_RULE => &format!("ok below {GUARD_PERCENT} % of quota"),
-            (false, _) => "ok",
+        let state = match row.reached {
+            Some(_) if row.is_enforced => "at its limit".to_owned(),
+            Some(_) => "warning".to_owned(),
+            None if row.rule == GUARD_RULE => format!("ok below {GUARD_PERCENT} % of quota"),
+            None => "ok".to_owned(),
         };
         let prefix = if row.prefix.is_empty() {
             "(all keys)"
         } else {
             &row.prefix
         };
-        let usage = [Resource::Keys, Resource::LiveBytes, Resource::HistoryBytes].map(usage);
-        usage
-            .into_iter()
-            .chain([state.to_owned(), row.rule.clone(), prefix.to_owned()])
-            .collect()
+        vec![
+            usage(Resource::Keys),
+            usage(Resource::LiveBytes),
+            usage(Resource::HistoryBytes),
+            state,
+            row.rule.clone(),
+            prefix.to_owned(),
+        ]
     };
     let heads = ["KEYS", "LIVE", "HISTORY", "STATE", "RULE", "LIMITED PREFIX"];
     match rows.is_empty() {
@@ -146,6 +137,7 @@ fn limit_table(rows: &[Limited], limit: usize) -> String {
     }
 }
 
+/// Returns the lines below the tables: the source of the figures, the file size and the quota.
 fn remarks(space: &Space) -> String {
     let mut text = match space.has_history {
         true => format!(

@@ -11,6 +11,7 @@ use crate::run::backup::moment;
 use crate::run::connection_flags::connection_flags;
 use crate::terminal::escape_line;
 
+/// Runs `events`: prints the newest events of all members.
 pub(in crate::run) async fn events(invocation: Invocation) -> Outcome {
     if !invocation.args.is_empty() {
         return Err(Failure::bad_args("events takes no arguments"));
@@ -22,25 +23,24 @@ pub(in crate::run) async fn events(invocation: Invocation) -> Outcome {
     let request = EventsRequest {
         since_unix_ms: cluster.unix_time_ms().saturating_sub(since_ms),
     };
-    let mut found: EventsResponse = operate(&cluster, "Events", request).await?;
-    let older = found
-        .events
-        .drain(..found.events.len().saturating_sub(limit))
-        .len();
-    for event in found
-        .events
-        .iter_mut()
-        .filter(|event| !event.command.is_empty())
-    {
-        event.command += &connection_flags(&s.flags, &s.settings);
+    let mut response: EventsResponse = operate(&cluster, "Events", request).await?;
+    let omitted = response.events.len().saturating_sub(limit);
+    response.events.drain(..omitted);
+    for event in &mut response.events {
+        if !event.command.is_empty() {
+            event.command += &connection_flags(&s.flags, &s.settings);
+        }
     }
-    print_either(&s, &found, || {
-        let head = match older {
-            _ if found.events.is_empty() => "No events in this period.\n".to_owned(),
-            0 => String::new(),
-            _ => format!("{older} older events are not shown; raise --limit.\n"),
+    print_either(&s, &response, || {
+        let mut text = if response.events.is_empty() {
+            "No events in this period.\n".to_owned()
+        } else if omitted > 0 {
+            format!("{omitted} older events are not shown; raise --limit.\n")
+        } else {
+            String::new()
         };
-        head + &String::from_iter(found.events.iter().map(describe)) + &missing(&found.missing)
+        text.extend(response.events.iter().map(describe));
+        text + &missing(&response.missing)
     });
     Ok(())
 }

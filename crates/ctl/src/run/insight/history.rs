@@ -13,11 +13,13 @@ use crate::failure::{Failure, Outcome};
 use crate::run::Invocation;
 use crate::run::backup::moment;
 
+/// Runs `history`: prints the newest versions of a key, each compared with the one before.
 pub(in crate::run) async fn history(invocation: Invocation) -> Outcome {
     if invocation.args.len() != 1 {
         return Err(Failure::bad_args("history requires one key"));
     }
     let s = invocation.connect().await?;
+    // One more version than `--limit` is read, which shows whether there are older ones.
     let wanted = limit(&s)?.saturating_add(1);
     let cluster = Remote::new(&s);
     let read = async |key: &[u8], before, limit| {
@@ -32,14 +34,14 @@ pub(in crate::run) async fn history(invocation: Invocation) -> Outcome {
     let mut key = &s.args[0];
     let pasted = from_printed(&s.args[0]);
     let mut history = read(key, 0, wanted).await?;
+    // A key without versions may have been pasted from escaped output.
     if history.versions.is_empty() && pasted != *key {
         key = &pasted;
         history = read(key, 0, wanted).await?;
     }
-    while let Some(oldest) = history
-        .versions
-        .last()
-        .filter(|_| history.has_more && history.versions.len() < wanted)
+    while history.has_more
+        && history.versions.len() < wanted
+        && let Some(oldest) = history.versions.last()
     {
         let older = read(key, oldest.revision, wanted - history.versions.len()).await?;
         history.has_more = older.has_more && !older.versions.is_empty();
@@ -56,13 +58,9 @@ pub(in crate::run) async fn history(invocation: Invocation) -> Outcome {
         "compact_revision": history.compact_revision,
     });
     print_either(&s, json, || {
-        Vec::from_iter(
-            versions
-                .iter()
-                .map(version_text)
-                .chain(footer(&history, &versions)),
-        )
-        .join("\n")
+        let mut paragraphs = Vec::from_iter(versions.iter().map(version_text));
+        paragraphs.extend(footer(&history, &versions));
+        paragraphs.join("\n")
     });
     match history.is_stale {
         true => Err(Failure::error(STALE)),
@@ -70,6 +68,7 @@ pub(in crate::run) async fn history(invocation: Invocation) -> Outcome {
     }
 }
 
+/// Formats one version: a heading, its author, and its diff or else its whole value.
 fn version_text(shown: &Shown) -> String {
     let when = shown
         .unix_ms
@@ -82,10 +81,10 @@ fn version_text(shown: &Shown) -> String {
         ),
         ValueChange::Deleted => format!("revision {}{when}: deleted", shown.revision),
     };
-    text += &shown
-        .lease
-        .as_ref()
-        .map_or("\n".to_owned(), |lease| format!(", with lease {lease}\n"));
+    if let Some(lease) = &shown.lease {
+        let _ = write!(text, ", with lease {lease}");
+    }
+    text.push('\n');
     if let Some(author) = &shown.author {
         let who = match (&*author.user, &*author.address) {
             (_, "") => "the server".to_owned(),
@@ -97,13 +96,14 @@ fn version_text(shown: &Shown) -> String {
     if let Some(manager) = shown.value.as_ref().and_then(|v| v.manager.as_ref()) {
         let _ = writeln!(text, "last managed by {manager}");
     }
-    let whole = shown
-        .value
-        .iter()
-        .flat_map(|value| value.text.lines())
-        .map(|line| (' ', line.to_owned()));
-    for (sign, line) in shown.diff.clone().unwrap_or_else(|| whole.collect()) {
-        let _ = writeln!(text, "  {sign} {line}");
+    if let Some(diff) = &shown.diff {
+        for (sign, line) in diff {
+            let _ = writeln!(text, "  {sign} {line}");
+        }
+    } else if let Some(value) = &shown.value {
+        for line in value.text.lines() {
+            let _ = writeln!(text, "    {line}");
+        }
     }
     if let Some(note) = shown.diff_note {
         let _ = writeln!(text, "    ({note})");
@@ -111,32 +111,25 @@ fn version_text(shown: &Shown) -> String {
     text
 }
 
+/// Returns the notes on what the listed versions leave out, or `None` if there are none.
 fn footer(history: &HistoryResponse, versions: &[Shown]) -> Option<String> {
-    let is_hidden = versions
-        .iter()
-        .filter_map(|shown| shown.value.as_ref())
-        .any(|value| value.has_hidden_data);
-    let lines = [
-        versions
-            .is_empty()
-            .then(|| "No versions found for this key.".to_owned()),
-        history
-            .has_more
-            .then(|| "There are older versions; raise --limit.".to_owned()),
-        (!history.has_more && history.compact_revision > 0).then(|| {
-            format!(
-                "History before revision {} is compacted.",
-                history.compact_revision
-            )
-        }),
-        (!history.has_deletions).then(|| {
-            "This server does not report timestamps, deletions, or versions before a deletion."
-                .to_owned()
-        }),
-        is_hidden.then(|| "Use --show-secrets to show the Secret's data.".to_owned()),
-    ];
-    Some(String::from_iter(
-        lines.into_iter().flatten().map(|line| line + "\n"),
-    ))
-    .filter(|text| !text.is_empty())
+    let mut text = String::new();
+    if versions.is_empty() {
+        text += "No versions found for this key.\n";
+    }
+    if history.has_more {
+        text += "There are older versions; raise --limit.\n";
+    } else if history.compact_revision > 0 {
+        let revision = history.compact_revision;
+        let _ = writeln!(text, "History before revision {revision} is compacted.");
+    }
+    if !history.has_deletions {
+        text +=
+            "This server does not report timestamps, deletions, or versions before a deletion.\n";
+    }
+    let mut values = versions.iter().filter_map(|shown| shown.value.as_ref());
+    if values.any(|value| value.has_hidden_data) {
+        text += "Use --show-secrets to show the Secret's data.\n";
+    }
+    (!text.is_empty()).then_some(text)
 }

@@ -48,13 +48,11 @@ pub(super) fn print_either(
     json: impl serde::Serialize,
     text: impl FnOnce() -> String,
 ) {
-    print(
-        match s.printer.format {
-            Format::Json => format!("{}\n", serde_json::json!(json)),
-            _ => text(),
-        }
-        .as_bytes(),
-    );
+    let output = match s.printer.format {
+        Format::Json => format!("{}\n", serde_json::json!(json)),
+        _ => text(),
+    };
+    print(output.as_bytes());
 }
 
 impl From<quorate_insight::query::Failure> for Failure {

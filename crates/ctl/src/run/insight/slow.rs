@@ -12,6 +12,7 @@ use super::{Remote, limit, print_either};
 use crate::failure::{Failure, Outcome};
 use crate::run::Invocation;
 
+/// Runs `slow`: prints the slowest recent requests of all members.
 pub(in crate::run) async fn slow(invocation: Invocation) -> Outcome {
     if !invocation.args.is_empty() {
         return Err(Failure::bad_args("slow takes no arguments"));
@@ -19,36 +20,37 @@ pub(in crate::run) async fn slow(invocation: Invocation) -> Outcome {
     let s = invocation.connect().await?;
     let limit = limit(&s)?;
     let cluster = Remote::new(&s);
-    let mut found = slow_calls(&cluster).await?;
+    let mut slow = slow_calls(&cluster).await?;
     let now_ms = cluster.unix_time_ms();
     let age_ms = |call: &SlowCall| now_ms.saturating_sub(call.unix_ms);
-    let since = s.flags.duration("since");
-    // The members keep no more than the default, and their clocks may differ from this one.
-    found
-        .result
-        .calls
-        .retain(|call| !s.flags.is_given("since") || u128::from(age_ms(call)) <= since.as_millis());
-    found.result.calls.truncate(limit);
-    print_either(&s, &found, || {
-        let calls = found
-            .result
-            .calls
-            .iter()
-            .map(|call| describe(call, age_ms(call)));
-        let none = found.result.calls.is_empty().then(|| {
+    let calls = &mut slow.result.calls;
+    // The default needs no filter: the members keep nothing older, and their clocks may differ from this one.
+    if s.flags.is_given("since") {
+        let since_ms = s.flags.duration("since").as_millis();
+        calls.retain(|call| u128::from(age_ms(call)) <= since_ms);
+    }
+    calls.truncate(limit);
+    print_either(&s, &slow, || {
+        let calls = &slow.result.calls;
+        let text = if calls.is_empty() {
             format!(
                 "No recent request took {} ms or more.\n",
                 SLOW_MIN.as_millis()
             )
-        });
-        Vec::from_iter(calls.chain(none)).join("\n") + &missing(&found.missing)
+        } else {
+            let paragraphs = calls.iter().map(|call| describe(call, age_ms(call)));
+            Vec::from_iter(paragraphs).join("\n")
+        };
+        text + &missing(&slow.missing)
     });
     Ok(())
 }
 
+/// Formats a slow request as three lines: the request and its result, its longest stages, and its age and client.
 fn describe(call: &SlowCall, age_ms: u64) -> String {
     let mut stages = call.stages_us.named();
     stages.sort_by_key(|(_, micros)| Reverse(*micros));
+    // Stages below 1 % of the total are omitted.
     let stages = stages
         .iter()
         .filter(|(_, micros)| micros * 100 >= call.took_us);

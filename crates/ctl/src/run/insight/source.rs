@@ -70,16 +70,19 @@ impl<'a> Remote<'a> {
             let response = client.call(path, &request, deadline, RetryPolicy::Repeatable);
             response.await.map_err(failure)
         };
-        let mut member = self.quorate.borrow().clone();
-        let mut result = call(member.as_deref().unwrap_or(&self.s.client)).await;
+        let mut quorate = self.quorate.borrow().clone();
+        let mut result = call(quorate.as_deref().unwrap_or(&self.s.client)).await;
         if matches!(&result, Err(error) if error.code == Failure::UNIMPLEMENTED) {
-            let Some(found) = self.find_quorate().await else {
+            let Some(client) = self.find_quorate().await else {
                 return result;
             };
-            result = call(&found).await;
-            member = Some(found);
+            result = call(&client).await;
+            quorate = Some(client);
         }
-        self.quorate.replace(member.filter(|_| result.is_ok()));
+        if result.is_err() {
+            quorate = None;
+        }
+        self.quorate.replace(quorate);
         result
     }
 
@@ -100,26 +103,20 @@ impl<'a> Remote<'a> {
                     RetryPolicy::NonRepeatable,
                 )
                 .await;
-            called
-                .map_err(failure)
-                .map_or_else(
-                    |failure| ![Failure::UNIMPLEMENTED, UNAVAILABLE].contains(&failure.code),
-                    |_| true,
-                )
-                .then_some(client)
+            // Any other error, such as a denied permission, shows that the member has the service.
+            match called.map_err(failure) {
+                Err(error) if [Failure::UNIMPLEMENTED, UNAVAILABLE].contains(&error.code) => None,
+                _ => Some(client),
+            }
         };
         let probes = settings
             .endpoints
             .iter()
             .chain(urls)
             .map(|url| tokio::time::timeout(PROBE_TIMEOUT, probe(url)));
-        join_all(probes)
-            .await
-            .into_iter()
-            .flatten()
-            .flatten()
-            .next()
-            .map(Rc::new)
+        let results = join_all(probes).await;
+        let client = results.into_iter().find_map(|result| result.ok()?)?;
+        Some(Rc::new(client))
     }
 }
 
@@ -130,7 +127,7 @@ impl Source for Remote<'_> {
         request: Q,
     ) -> Result<A, Failure> {
         let s = self.s;
-        // A cluster that is out of reach is reported as early as by any command.
+        // Waiting for a connection first reports an unreachable cluster after the normal timeout, not `INSIGHT_TIMEOUT`.
         s.client.endpoint(s.deadline()).await.map_err(failure)?;
         if path.starts_with(PATH) || path.starts_with(OPERATOR_PATH) {
             return self.call_quorate(path, request).await;
@@ -153,6 +150,7 @@ impl Source for Remote<'_> {
 }
 
 impl Cluster for Remote<'_> {
+    /// Watches the prefix for [`WATCH_TIME`], and returns the changes after revision `after`.
     async fn changes(&self, prefix: &[u8], after: i64) -> Result<Changes, Failure> {
         let all = prefix_request(prefix);
         let deadline = Instant::now() + WATCH_TIME;
@@ -172,39 +170,37 @@ impl Cluster for Remote<'_> {
             .stream::<_, pb::WatchResponse>("Watch/Watch", receiver, false)
             .await
             .map_err(failure)?;
-        let mut found = Changes {
+        let mut collected = Changes {
             revision: after,
             ..Changes::default()
         };
-        while let Ok(response) = timeout_at(deadline, stream.message()).await {
-            let Some(response) = response.map_err(|status| failure(CallError::Status(status)))?
-            else {
+        while let Ok(received) = timeout_at(deadline, stream.message()).await {
+            let received = received.map_err(|status| failure(CallError::Status(status)))?;
+            let Some(response) = received else {
                 break;
             };
             if response.compact_revision > 0 {
                 return Ok(Changes {
                     revision: response.compact_revision,
                     has_gap: true,
-                    ..found
+                    ..collected
                 });
             } else if response.canceled {
                 return Err(Failure::invalid(response.cancel_reason));
             }
-            for (kind, kv) in response
-                .events
-                .into_iter()
-                .filter_map(|event| Some((event.r#type(), event.kv?)))
-            {
-                found.revision = kv.mod_revision;
-                found.changes.push(Change {
+            for event in response.events {
+                let is_deletion = event.r#type() == EventType::Delete;
+                let Some(kv) = event.kv else { continue };
+                collected.revision = kv.mod_revision;
+                collected.changes.push(Change {
                     key: key_text(&kv.key),
                     revision: kv.mod_revision,
-                    is_deletion: kind == EventType::Delete,
+                    is_deletion,
                 });
             }
-            found.trim();
+            collected.trim();
         }
-        Ok(found)
+        Ok(collected)
     }
 
     async fn lease_keys(&self, id: i64) -> Result<Vec<Bytes>, Failure> {

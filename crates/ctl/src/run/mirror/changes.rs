@@ -88,7 +88,8 @@ impl<'a> Changes<'a> {
             .client
             .call("KV/Range", &request, None, RetryPolicy::Repeatable);
         // The revision may be compacted, or lie in the future.
-        changes.key_count = counted.await.ok().map(|found: RangeResponse| found.count);
+        let counted: Option<RangeResponse> = counted.await.ok();
+        changes.key_count = counted.map(|response| response.count);
         changes
     }
 
@@ -101,19 +102,22 @@ impl<'a> Changes<'a> {
         std::future::pending().await
     }
 
+    /// Watches the source until a watch fails for good, and opens a new watch after a broken stream or a harmless compaction.
     async fn follow(&mut self, queue: &Sender, newest_copied: &Cell<i64>) -> Outcome<Infallible> {
         loop {
             match self.watch(queue).await {
-                Ok(last) if last.compact_revision != 0 => {
-                    if newest_copied.get() >= self.next
-                        || !self.is_unchanged_at(last.compact_revision).await?
-                    {
+                Ok(cancellation) if cancellation.compact_revision != 0 => {
+                    // The compacted revisions can be skipped if they changed no key with the prefix. A copied key from
+                    // those revisions proves that they did.
+                    let compact_revision = cancellation.compact_revision;
+                    let has_copied_newer = newest_copied.get() >= self.next;
+                    if has_copied_newer || !self.is_unchanged_at(compact_revision).await? {
                         return Err(Failure::error(COMPACTED));
                     }
-                    self.next = last.compact_revision.saturating_add(1);
+                    self.next = compact_revision.saturating_add(1);
                 }
-                Ok(last) => {
-                    let reason = last.cancel_reason;
+                Ok(cancellation) => {
+                    let reason = cancellation.cancel_reason;
                     return Err(Failure::error(format!(
                         "watch is canceled by the server: {reason}"
                     )));
@@ -169,14 +173,19 @@ impl<'a> Changes<'a> {
         let progress = response.header.map_or(0, |header| header.revision);
         let last = response.events.last().map_or(progress, revision);
         self.next = self.next.max(last.saturating_add(1));
-        let growth = response.events.iter().map(|event| match event.r#type() {
-            EventType::Put => i64::from(event.kv.as_ref().is_some_and(|kv| kv.version == 1)),
-            EventType::Delete => -1,
-        });
-        let growth: i64 = growth.sum();
+        let mut growth = 0;
+        for event in &response.events {
+            let is_new_key = event.kv.as_ref().is_some_and(|kv| kv.version == 1);
+            match event.r#type() {
+                EventType::Put if is_new_key => growth += 1,
+                EventType::Put => {}
+                EventType::Delete => growth -= 1,
+            }
+        }
         self.key_count = self.key_count.map(|count| count.saturating_add(growth));
     }
 
+    /// Adds the events of a response to the queue. Waits while it holds [`QUEUE_BYTES_MAX`] or [`QUEUE_BATCHES_MAX`].
     async fn enqueue(&self, response: WatchResponse, queue: &Sender) {
         let bytes = response.encoded_len() + response.events.capacity() * size_of::<Event>();
         let bytes = u32::try_from(bytes)

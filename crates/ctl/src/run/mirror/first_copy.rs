@@ -88,26 +88,36 @@ struct Pages {
 }
 
 impl Pages {
+    /// Records a page that begins at the key `start` and was read at `revision`.
     fn add(&mut self, start: Bytes, revision: i64, kvs: Vec<KeyValue>, has_more: bool) {
         self.revisions.insert(start, revision);
-        let last = kvs.last().filter(|_| has_more);
-        self.unread_from = last.map(|last| [&last.key[..], b"\0"].concat().into());
+        self.unread_from = match kvs.last() {
+            // This is the smallest key after the last one.
+            Some(last) if has_more => Some([&last.key[..], b"\0"].concat().into()),
+            _ => None,
+        };
         for kv in kvs {
             self.newest_revision = self.newest_revision.max(kv.mod_revision);
             self.unwritten.insert(kv.key.clone(), kv);
         }
     }
 
+    /// Returns true if the pages do not contain the result of `event`, so that it must be written. An older copy of its
+    /// key that is not written yet is then dropped.
     fn admit(&mut self, event: &Event) -> bool {
         let Some(kv) = &event.kv else {
             return false;
         };
-        if self.unread_from.as_ref().is_some_and(|from| kv.key >= from) {
+        let is_unread = self.unread_from.as_ref().is_some_and(|from| kv.key >= from);
+        if is_unread {
             // A later page has the result of a put. It cannot remove a key that the destination has from an earlier run.
             return event.r#type() == EventType::Delete;
         }
-        let page = self.revisions.range::<Bytes, _>(..=&kv.key).next_back();
-        let is_newer = page.is_none_or(|(_, revision)| kv.mod_revision > *revision);
+        let page_of_key = self.revisions.range::<Bytes, _>(..=&kv.key).next_back();
+        let is_newer = match page_of_key {
+            Some((_, &page_revision)) => kv.mod_revision > page_revision,
+            None => true,
+        };
         if is_newer {
             self.unwritten.remove(&kv.key);
         }

@@ -32,6 +32,7 @@ pub(super) enum Wanted {
 }
 
 impl Wanted {
+    /// Reads the target state from `--to-revision`, `--to-time` and `--from-snapshot`.
     pub(super) fn of(flags: &Flags) -> Outcome<Self> {
         if !flags.is_given("from-snapshot") {
             return match moment::target(flags)? {
@@ -55,22 +56,30 @@ impl Wanted {
     }
 }
 
-/// Returns the argument, or `--prefix-hex`.
+/// Returns the prefix to roll back: the only argument, or else `--prefix-hex`.
 pub(super) fn prefix(invocation: &Invocation) -> Outcome<Vec<u8>> {
     let digits = invocation.flags.bytes("prefix-hex");
-    let byte = |pair: &[u8]| {
-        let digit = |at| char::from(*pair.get(at)?).to_digit(16);
-        u8::try_from(digit(0)? << 4 | digit(1)?).ok()
-    };
-    match (&invocation.args[..], digits.is_empty()) {
-        ([prefix], true) => Ok(prefix.clone()),
-        ([], false) => Option::from_iter(digits.chunks(2).map(byte)).ok_or_else(|| {
+    match &invocation.args[..] {
+        [prefix] if digits.is_empty() => Ok(prefix.clone()),
+        [] if !digits.is_empty() => decode_hex(&digits).ok_or_else(|| {
             Failure::bad_args("--prefix-hex needs two hexadecimal digits for each byte")
         }),
         _ => Err(Failure::bad_args(
             "rollback needs one prefix; '' means all keys",
         )),
     }
+}
+
+/// Decodes pairs of hexadecimal digits. Returns `None` for any other text.
+fn decode_hex(digits: &[u8]) -> Option<Vec<u8>> {
+    let mut bytes = Vec::new();
+    for pair in digits.chunks(2) {
+        let &[high, low] = pair else { return None };
+        let high = char::from(high).to_digit(16)?;
+        let low = char::from(low).to_digit(16)?;
+        bytes.push(u8::try_from(high * 16 + low).ok()?);
+    }
+    Some(bytes)
 }
 
 /// Returns the command that puts the prefix back to a revision. It reaches the same cluster, and has no password.

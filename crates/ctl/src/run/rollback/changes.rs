@@ -53,8 +53,10 @@ pub(super) struct Changes {
 }
 
 impl Changes {
-    /// Compares the two states, and lists the changes: all of them in a dry run, and otherwise the first of each kind. With
-    /// `until`, only the keys count that differ in that state, and have not changed since.
+    /// Compares the `old` state with the state `now`, and lists the changes: all of them in a dry run, and otherwise the
+    /// first of each kind.
+    ///
+    /// With `until`, a key is only rolled back if it changed between `old` and `until`, and has not changed since.
     pub(super) async fn between<'a>(
         s: &Connected,
         old: &mut Pages<'a>,
@@ -65,26 +67,33 @@ impl Changes {
         let lists_all = s.flags.bool("dry-run");
         let mut file = BufWriter::new(spool::new());
         let mut counts = Counts::default();
+        // Whether each lease still exists. ID 0 stands for no lease, which never prevents a write.
         let mut leases = BTreeMap::from([(0, true)]);
         while let Some(key) = first_key([Some(old), until.as_deref_mut(), Some(now)]).await? {
-            let now = now.take(&key);
-            let old = old.take_checked(&key, now.as_ref())?;
-            let until = until
-                .as_mut()
-                .map(|until| until.take_checked(&key, now.as_ref()))
-                .transpose()?;
-            let undone = until.as_ref().unwrap_or(&now);
-            if contents(&old) == contents(&now) || contents(&old) == contents(undone) {
+            let now_kv = now.take(&key);
+            let old_kv = old.take_checked(&key, now_kv.as_ref())?;
+            // The version to undo is the one at `until`, or else the current one.
+            let until_kv;
+            let undone_kv = match &mut until {
+                Some(until) => {
+                    until_kv = until.take_checked(&key, now_kv.as_ref())?;
+                    &until_kv
+                }
+                None => &now_kv,
+            };
+            if contents(&old_kv) == contents(&now_kv) || contents(&old_kv) == contents(undone_kv) {
                 continue;
             }
-            if contents(undone) != contents(&now) {
+            if contents(undone_kv) != contents(&now_kv) {
                 counts.superseded += 1;
                 continue;
             }
-            let (verb, count) = match (&old, &now) {
-                (Some(old), _) if !has_lease(s, &mut leases, old.lease).await? => {
-                    ("skip", &mut counts.skipped)
-                }
+            let has_lease_ended = match &old_kv {
+                Some(kv) => !has_lease(s, &mut leases, kv.lease).await?,
+                None => false,
+            };
+            let (verb, count) = match (&old_kv, &now_kv) {
+                _ if has_lease_ended => ("skip", &mut counts.skipped),
                 (Some(_), Some(_)) => ("change", &mut counts.changed),
                 (Some(_), None) => ("create", &mut counts.created),
                 (None, _) => ("delete", &mut counts.deleted),
@@ -99,18 +108,18 @@ impl Changes {
             } else if count.is_multiple_of(1_000) {
                 show_progress(&format!("comparing: {} changes", counts.total()));
             }
-            if old.as_ref().is_none_or(|old| leases[&old.lease]) {
-                let seen_revision = now.map_or(0, |now| now.mod_revision);
-                let bytes = Change {
-                    key,
-                    old,
-                    seen_revision,
-                }
-                .encode_to_vec();
-                file.write_all(&(bytes.len() as u64).to_le_bytes())
-                    .map_err(failed)?;
-                file.write_all(&bytes).map_err(failed)?;
+            if has_lease_ended {
+                continue;
             }
+            let change = Change {
+                key,
+                old: old_kv,
+                seen_revision: now_kv.map_or(0, |kv| kv.mod_revision),
+            };
+            let bytes = change.encode_to_vec();
+            file.write_all(&(bytes.len() as u64).to_le_bytes())
+                .map_err(failed)?;
+            file.write_all(&bytes).map_err(failed)?;
         }
         show_progress("");
         let mut file = file.into_inner().map_err(|error| failed(error.into()))?;
@@ -122,6 +131,7 @@ impl Changes {
         })
     }
 
+    /// Reads the next change from the file, where each follows its length. Returns `None` after the last one.
     pub(super) fn take_next(&mut self) -> Outcome<Option<Change>> {
         let Some(unread) = self.unread.checked_sub(1) else {
             return Ok(None);

@@ -23,6 +23,7 @@ use super::invocation::{Connected, to_failure};
 use crate::failure::{Failure, Outcome};
 use crate::terminal::print_error;
 
+/// Runs `rollback`. If it ends while it writes, says how to finish it.
 pub(super) async fn rollback(invocation: Invocation) -> Outcome {
     let prefix = &arguments::prefix(&invocation)?;
     let wanted = Wanted::of(&invocation.flags)?;
@@ -35,18 +36,19 @@ pub(super) async fn rollback(invocation: Invocation) -> Outcome {
     let mut unfinished = None;
     let outcome = until_signal(run(&s, prefix, wanted, &mut report, &mut unfinished)).await;
     if let Some(revision) = unfinished {
-        let moment = match s.flags.is_given("to-time") {
+        let other_target = match s.flags.is_given("to-time") {
             true => format!(" with --to-revision {revision} instead of --to-time"),
             false => String::new(),
         };
         print_error(&format!(
-            "The rollback is incomplete. To finish it, rerun the command{moment}"
+            "The rollback is incomplete. To finish it, rerun the command{other_target}"
         ));
     }
     report.finish(outcome)
 }
 
-/// Compares, asks and writes. While it writes, `unfinished` has the revision of the old state.
+/// Compares the states, asks for confirmation, and writes the changes. While it writes, `unfinished` has the revision
+/// of the old state.
 async fn run(
     s: &Connected,
     prefix: &[u8],
@@ -85,7 +87,7 @@ async fn run(
         report.show_undo(undo.clone());
     }
     *unfinished = Some(revision);
-    let left = write::write_all(s, changes, report).await?;
+    let unwritten = write::write_all(s, changes, report).await?;
     *unfinished = None;
     let total = format!("Keys rolled back: {}", report.written);
     report.text.line(&total);
@@ -93,7 +95,7 @@ async fn run(
         let end = header(s, prefix).await?.revision;
         report.show_undo(format!("{undo} --until-revision {end}"));
     }
-    left.into_outcome()
+    unwritten.into_outcome()
 }
 
 /// Returns the keys at `--until-revision`, if that is given.
@@ -115,6 +117,7 @@ async fn until<'a>(
     Ok(Some(pages))
 }
 
+/// Returns a current response header of the cluster, from a linearizable read of the prefix.
 async fn header(s: &Connected, prefix: &[u8]) -> Outcome<ResponseHeader> {
     let response = pages::range(s, &pages::request(prefix, 0, 1)).await;
     Ok(response.map_err(to_failure)?.header.unwrap_or_default())

@@ -10,10 +10,11 @@ use super::pages::{self, COMPACTED, Origin, Pages};
 use super::report::TextOutput;
 use crate::failure::{Failure, Outcome};
 use crate::run::backup::moment;
-use crate::run::backup::opened::{Location, Opened, temp_dir, understood};
+use crate::run::backup::opened::{Location, Opened, describe_resolved_time, temp_dir};
 use crate::run::invocation::{Connected, to_failure};
 
-/// Returns the keys at the moment.
+/// Returns the keys with `prefix` at `target`: from the cluster's history if it is not compacted, or else from the
+/// archive at `location`.
 pub(super) async fn find<'a>(
     s: &'a Connected,
     prefix: &[u8],
@@ -21,19 +22,20 @@ pub(super) async fn find<'a>(
     location: Option<Box<Location>>,
 ) -> Outcome<Pages<'a>> {
     let now = header(s, prefix).await?;
-    // A named timeline may be another history than the cluster's.
-    let is_own = !s.flags.is_given("timeline");
-    if is_own && let Target::Time(time_ms) = target {
+    // A timeline that is named may have another lineage than the cluster.
+    let may_use_cluster = !s.flags.is_given("timeline");
+    if may_use_cluster && let Target::Time(time_ms) = target {
         for endpoint in &s.settings.endpoints {
             let answer = ask_member(s, endpoint, prefix, now.cluster_id, time_ms).await;
             if let Some((revision, applied_ms)) = answer {
-                TextOutput::of(&s.flags).line(understood(time_ms, revision, applied_ms).trim_end());
+                let line = describe_resolved_time(time_ms, revision, applied_ms);
+                TextOutput::of(&s.flags).line(line.trim_end());
                 target = Target::Revision(revision);
                 break;
             }
         }
     }
-    if is_own
+    if may_use_cluster
         && let Target::Revision(revision) = target
         && has_revision(s, prefix, revision).await?
     {
@@ -43,12 +45,11 @@ pub(super) async fn find<'a>(
     let location = location.ok_or_else(|| needs_archive(target))?;
     let (replay, is_of_shadow) = replay(s, target, now, *location).await?;
     let revision = replay.revision();
-    Ok(Pages::new(
-        s,
-        Origin::Archive(replay, is_of_shadow),
-        prefix,
-        revision,
-    ))
+    let origin = Origin::Archive {
+        replay,
+        is_of_shadow,
+    };
+    Ok(Pages::new(s, origin, prefix, revision))
 }
 
 /// Builds the state of a moment from the archive. `now` is a current header of the cluster. Also returns true if the
@@ -69,7 +70,7 @@ pub(super) async fn replay(
         if let Target::Time(time_ms) = target {
             check_reached(opened, &plan, now)?;
             let applied_ms = plan.time_ms.unwrap_or(time_ms);
-            text.line(understood(time_ms, plan.revision, applied_ms).trim_end());
+            text.line(describe_resolved_time(time_ms, plan.revision, applied_ms).trim_end());
         }
         let id = plan.chain.timeline.id;
         let cluster_id = plan.chain.timeline.cluster_id;
@@ -91,22 +92,24 @@ pub(super) fn other_history() -> Failure {
 
 /// Fails if a time lies after the end of the archive, unless the cluster has not changed since.
 fn check_reached(opened: &Opened, plan: &Plan<'_>, now: ResponseHeader) -> Outcome {
+    // A live timeline is one to which this cluster may still add entries.
     let is_live = plan.is_newest && opened.catalog.is_of(&plan.chain, now.cluster_id);
     let end = plan.chain.end();
+    let last = end.revision;
     let current = now.revision;
-    if plan.is_past_end && !(is_live && current == end.revision) {
-        let last = end.revision;
-        let ended = moment::format(end.time_ms);
-        return Err(Failure::error(match is_live && current > last {
-            true => format!(
-                "the archive has not reached that time yet; retry, or choose one of the revisions {last} to {current} with --to-revision"
-            ),
-            false => format!(
-                "the timeline ends before that time, with revision {last} at {ended}; choose a revision with --to-revision"
-            ),
-        }));
+    let is_up_to_date = is_live && current == last;
+    if !plan.is_past_end || is_up_to_date {
+        return Ok(());
     }
-    Ok(())
+    if is_live && current > last {
+        return Err(Failure::error(format!(
+            "the archive has not reached that time yet; retry, or choose one of the revisions {last} to {current} with --to-revision"
+        )));
+    }
+    let ended = moment::format(end.time_ms);
+    Err(Failure::error(format!(
+        "the timeline ends before that time, with revision {last} at {ended}; choose a revision with --to-revision"
+    )))
 }
 
 /// Returns the revision at a time, and the time at which a member has applied it; `None` if that member is not sure.
@@ -130,10 +133,10 @@ async fn ask_member(
     let now_ms = Timestamp::now().as_millisecond();
     let path = format!("/quorate/revision-at/{time_ms}?now={now_ms}");
     let response = quorate_client::http_get(&s.settings, endpoint, &path);
-    let text = tokio::time::timeout(s.flags.duration("command-timeout"), response)
-        .await
-        .ok()?
-        .ok()?;
+    let timeout = s.flags.duration("command-timeout");
+    let Ok(Ok(text)) = tokio::time::timeout(timeout, response).await else {
+        return None;
+    };
     let (revision, applied_ms) = text.trim().split_once(' ')?;
     let revision = revision.parse().ok().filter(|revision| *revision > 0)?;
     Some((revision, applied_ms.parse().ok()?))

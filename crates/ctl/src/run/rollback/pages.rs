@@ -27,8 +27,12 @@ pub(super) enum Origin {
     Current,
     /// The history of the cluster, and the archive that takes over after a compaction.
     History(Option<Box<Location>>),
-    /// The archive, and true if its timeline is only said to be the history of the cluster, by a shadow.
-    Archive(Box<Replay>, bool),
+    /// A replay of the archive.
+    Archive {
+        replay: Box<Replay>,
+        /// True if a shadow of the cluster wrote the timeline, so that it may have another lineage.
+        is_of_shadow: bool,
+    },
     Snapshot(Reader),
 }
 
@@ -46,7 +50,7 @@ impl Origin {
     pub(super) fn name(&self) -> &'static str {
         match self {
             Self::Current | Self::History(_) => "cluster",
-            Self::Archive(..) => "archive",
+            Self::Archive { .. } => "archive",
             Self::Snapshot(_) => "snapshot",
         }
     }
@@ -54,7 +58,7 @@ impl Origin {
     pub(super) fn description(&self) -> &'static str {
         match self {
             Self::Current | Self::History(_) => "the cluster's history",
-            Self::Archive(..) => "the archive",
+            Self::Archive { .. } => "the archive",
             Self::Snapshot(_) => "the snapshot",
         }
     }
@@ -99,28 +103,31 @@ impl<'a> Pages<'a> {
         self.page.pop_front_if(|kv| kv.key == key)
     }
 
-    /// Does the same, but fails if the key as it is `now` proves another history. A shadow that was down does not know of a restore.
+    /// Works like [`Self::take`], but fails if the key as it is `now` cannot descend from a shadow's version. A shadow
+    /// that was down does not know that its source was restored.
     pub(super) fn take_checked(
         &mut self,
         key: &Bytes,
         now: Option<&KeyValue>,
     ) -> Outcome<Option<KeyValue>> {
-        let own = self.take(key);
-        match (&self.origin, now) {
-            (Origin::Archive(_, true), Some(now))
-                if !can_follow(own.as_ref(), self.revision(), now) =>
-            {
-                Err(other_history())
-            }
-            _ => Ok(own),
+        let kv = self.take(key);
+        if let Origin::Archive {
+            is_of_shadow: true, ..
+        } = self.origin
+            && let Some(now) = now
+            && !can_follow(kv.as_ref(), self.revision(), now)
+        {
+            return Err(other_history());
         }
+        Ok(kv)
     }
 
+    /// Reads the next page. If the cluster has compacted the revision meanwhile, continues as [`Self::leave_compacted`] says.
     async fn read(&mut self) -> Outcome<RangeResponse> {
         loop {
             let response = match &self.origin {
                 Origin::Current | Origin::History(_) => range(self.s, &self.request).await,
-                Origin::Archive(replay, _) => {
+                Origin::Archive { replay, .. } => {
                     return read_local(&replay.stores().kv.reader(), &self.request);
                 }
                 Origin::Snapshot(reader) => return read_local(reader, &self.request),
@@ -158,7 +165,10 @@ impl<'a> Pages<'a> {
         let now = header(self.s, &self.prefix).await?;
         let (replay, is_of_shadow) =
             old_state::replay(self.s, Target::Revision(revision), now, *location).await?;
-        self.origin = Origin::Archive(replay, is_of_shadow);
+        self.origin = Origin::Archive {
+            replay,
+            is_of_shadow,
+        };
         Ok(())
     }
 }
@@ -183,6 +193,7 @@ pub(super) async fn range(
         .await
 }
 
+/// Serves a range request from the store of a replay or a snapshot file.
 fn read_local(reader: &Reader, request: &RangeRequest) -> Outcome<RangeResponse> {
     let failed = |error: &dyn std::error::Error| Failure::error(error.to_string());
     let page = reader.range(request).map_err(|e| failed(&e))?;

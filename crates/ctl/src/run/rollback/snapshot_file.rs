@@ -36,6 +36,7 @@ pub(super) async fn open(
     }
 }
 
+/// Verifies the hash of a snapshot file, and loads it into a temporary store.
 fn load(path: &Path) -> Result<Reader, Box<dyn Error>> {
     check_exists(path)?;
     let image = ImageReader::open(&RealDisk, path)?;

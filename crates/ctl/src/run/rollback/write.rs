@@ -30,18 +30,19 @@ pub(super) struct Left {
 impl Left {
     /// Fails if there are such keys.
     pub(super) fn into_outcome(self) -> Outcome {
-        Err(Failure::error(
-            match (self.refused, self.changed_meanwhile) {
-                (0, 0) => return Ok(()),
-                (0, count) => format!(
-                    "keys skipped because another client changed them: {count}; rerun the command to overwrite those changes too"
-                ),
-                (refused, changed) => format!(
-                    "keys that could not be written: {}; see the lines that start with `left` for the reasons",
-                    refused + changed
-                ),
-            },
-        ))
+        let changed = self.changed_meanwhile;
+        if self.refused > 0 {
+            return Err(Failure::error(format!(
+                "keys that could not be written: {}; see the lines that start with `left` for the reasons",
+                self.refused + changed
+            )));
+        }
+        if changed > 0 {
+            return Err(Failure::error(format!(
+                "keys skipped because another client changed them: {changed}; rerun the command to overwrite those changes too"
+            )));
+        }
+        Ok(())
     }
 }
 
@@ -88,37 +89,54 @@ async fn write_batch(
             success: part.iter().map(operation).collect(),
             failure: Vec::new(),
         };
-        // The guards keep a repeated call from writing twice.
-        let call = s.client.call::<_, TxnResponse>(
-            "KV/Txn",
-            &request,
-            s.deadline(),
-            RetryPolicy::Repeatable,
-        );
-        let refusal = match (call.await, part) {
-            (Ok(response), _) if response.succeeded => None,
-            (Ok(_), [change]) if is_done(s, change).await? => None,
-            (Ok(_), _) => Some(Refusal::ChangedMeanwhile),
-            (Err(error), _) => Some(Refusal::of(&error).ok_or_else(|| to_failure(error))?),
+        let Some(refusal) = send_txn(s, &request, part).await? else {
+            report.written += part.len() as u64;
+            continue;
         };
-        match (refusal, part) {
-            (None, _) => report.written += part.len() as u64,
-            (Some(refusal), [change]) => {
-                match refusal {
-                    Refusal::LeaseEnded => {}
-                    Refusal::ChangedMeanwhile => left.changed_meanwhile += 1,
-                    _ => left.refused += 1,
-                }
-                let lease = change.old.as_ref().map_or(0, |old| old.lease);
-                report.list_left(&change.key, refusal.explain(request.encoded_len(), lease));
-            }
-            (Some(_), _) => {
-                let (first, second) = part.split_at(part.len() / 2);
-                parts.extend([second, first]);
-            }
+        let [change] = part else {
+            let (first, second) = part.split_at(part.len() / 2);
+            parts.extend([second, first]);
+            continue;
+        };
+        match refusal {
+            Refusal::LeaseEnded => {}
+            Refusal::ChangedMeanwhile => left.changed_meanwhile += 1,
+            _ => left.refused += 1,
         }
+        let lease = change.old.as_ref().map_or(0, |old| old.lease);
+        report.list_left(&change.key, refusal.explain(request.encoded_len(), lease));
     }
     Ok(())
+}
+
+/// Sends the transaction that writes `changes`. Returns the reason if it is refused because of its keys, and `None` if
+/// they are written.
+async fn send_txn(
+    s: &Connected,
+    request: &TxnRequest,
+    changes: &[Change],
+) -> Outcome<Option<Refusal>> {
+    // The guards keep a repeated call from writing twice.
+    let call = s
+        .client
+        .call("KV/Txn", request, s.deadline(), RetryPolicy::Repeatable);
+    let response: TxnResponse = match call.await {
+        Ok(response) => response,
+        Err(error) => {
+            return Refusal::of(&error)
+                .map(Some)
+                .ok_or_else(|| to_failure(error));
+        }
+    };
+    if response.succeeded {
+        return Ok(None);
+    }
+    if let [change] = changes
+        && is_done(s, change).await?
+    {
+        return Ok(None);
+    }
+    Ok(Some(Refusal::ChangedMeanwhile))
 }
 
 /// Returns true if a key is as it should be, for example after a call whose response was lost.

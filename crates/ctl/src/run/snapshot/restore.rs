@@ -18,7 +18,9 @@ use crate::failure::{Failure, Outcome};
 use crate::log;
 use crate::run::Invocation;
 use crate::run::data;
+use crate::run::invocation::file_flag;
 
+/// Runs `snapshot restore`, and with `--for-etcd` converts the new data directory to etcd's format.
 pub(in crate::run) fn restore(invocation: &Invocation) -> Outcome {
     let [backup] = invocation.args.as_slice() else {
         return Err(Failure::bad_args(
@@ -39,15 +41,12 @@ pub(in crate::run) fn restore(invocation: &Invocation) -> Outcome {
         &name,
         &flags.string("initial-advertise-peer-urls"),
     );
-    let path = |flag: &str| match flags.bytes(flag) {
-        empty if empty.is_empty() => None,
-        bytes => Some(path_of(bytes)),
-    };
     let restore = RestoreConfig {
         backup: path_of(backup.clone()),
         skip_hash_check: flags.bool("skip-hash-check"),
-        data_dir: path("data-dir").unwrap_or_else(|| PathBuf::from(format!("{name}.etcd"))),
-        wal_dir: path("wal-dir"),
+        data_dir: file_flag(flags, "data-dir")
+            .unwrap_or_else(|| PathBuf::from(format!("{name}.etcd"))),
+        wal_dir: file_flag(flags, "wal-dir"),
         name,
         members: members.map_err(Failure::error)?,
         token: flags.string("initial-cluster-token"),
@@ -139,10 +138,11 @@ fn path_of(bytes: Vec<u8>) -> PathBuf {
 ///
 /// Source: etcd v3.7.1 server/etcdserver/api/membership/cluster.go `AddMember`.
 fn log_members(restore: &RestoreConfig, cluster_id: ClusterId) {
-    let urls = restore.members.iter().map(|member| &member.peer_urls);
-    let mut members: Vec<_> = urls
-        .map(|urls| (member_id(urls, &restore.token, None).0, urls))
-        .collect();
+    let mut members = Vec::new();
+    for member in &restore.members {
+        let id = member_id(&member.peer_urls, &restore.token, None);
+        members.push((id.0, &member.peer_urls));
+    }
     members.sort();
     for (id, urls) in members {
         log::write_values(

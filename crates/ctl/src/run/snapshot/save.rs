@@ -17,7 +17,7 @@ use quorate_proto::etcdserverpb::{
 use quorate_snap::{IMAGE_HASH_BYTES, ImageHash};
 use tokio::time::Instant;
 
-use super::target::{StdStreams, Target};
+use super::target::Target;
 use crate::failure::{Failure, Outcome, exit_status};
 use crate::go::duration;
 use crate::log;
@@ -33,6 +33,7 @@ const REQUESTS_MAX: usize = 5;
 /// Interval at which the progress line is updated.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
+/// Runs `snapshot save`.
 pub(in crate::run) async fn save(invocation: Invocation) -> Outcome {
     if invocation.args.len() != 1 {
         return Err(Failure::bad_args(
@@ -49,10 +50,11 @@ pub(in crate::run) async fn save(invocation: Invocation) -> Outcome {
     if !version.is_empty() {
         text += &format!("\nServer version {version}");
     }
-    match used_streams {
-        StdStreams { stdout: false, .. } => print(format!("{text}\n").as_bytes()),
-        StdStreams { stderr: false, .. } => print_error(&text),
-        _ => {}
+    // The message must not end up in the snapshot.
+    if !used_streams.stdout {
+        print(format!("{text}\n").as_bytes());
+    } else if !used_streams.stderr {
+        print_error(&text);
     }
     Ok(())
 }
@@ -79,10 +81,12 @@ async fn fetch(s: &Connected, target: Target, path: &Path) -> Result<String, Str
     };
     let mut download = Download::new(target);
     let has_temp_file = download.target.temp_path().is_some();
+    // Signals are only handled if there is a temporary file to remove.
     let interrupted = async {
-        match has_temp_file.then(Interrupt::unless_ignored) {
-            Some(Ok(mut interrupt)) => interrupt.wait().await,
-            _ => std::future::pending().await,
+        if has_temp_file && let Ok(mut interrupt) = Interrupt::unless_ignored() {
+            interrupt.wait().await;
+        } else {
+            std::future::pending().await
         }
     };
     let fetching = |endpoint: &str| log_info("fetching snapshot", &[("endpoint", endpoint)]);
@@ -110,11 +114,13 @@ async fn fetch(s: &Connected, target: Target, path: &Path) -> Result<String, Str
     Ok(download.version)
 }
 
-/// Connects, and returns the endpoint. Of several, prefers a voter that reaches a majority, since another member may have old
+/// Connects, and returns the endpoint. Of several, prefers a voter that reaches a quorum, since another member may have old
 /// data.
 async fn choose_endpoint(s: &Connected, deadline: Deadline) -> Result<&str, String> {
-    if let count @ 2.. = s.settings.endpoints.len() {
-        for _ in 0..count {
+    let endpoint_count = s.settings.endpoints.len();
+    if endpoint_count > 1 {
+        // A linearizable read succeeds only at such a voter. Dropping the channel moves on to the next endpoint.
+        for _ in 0..endpoint_count {
             connect(s, deadline).await?;
             let request = MemberListRequest { linearizable: true };
             let read = s.client.call(
@@ -141,10 +147,9 @@ async fn choose_endpoint(s: &Connected, deadline: Deadline) -> Result<&str, Stri
 async fn connect(s: &Connected, deadline: Deadline) -> Result<&str, String> {
     let timeout = Some(s.settings.dial_timeout).filter(|timeout| !timeout.is_zero());
     let dial_deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
-    let connected = s
-        .client
-        .endpoint(dial_deadline.into_iter().chain(deadline).min());
-    connected.await.map_err(|error| match error {
+    let earlier_deadline = dial_deadline.into_iter().chain(deadline).min();
+    let endpoint = s.client.endpoint(earlier_deadline).await;
+    endpoint.map_err(|error| match error {
         CallError::NotConnected(cause) => format!("context deadline exceeded: {cause}"),
         error => format!("{error}: no endpoint is reachable"),
     })
@@ -245,6 +250,7 @@ impl Download {
         Ok(())
     }
 
+    /// Shows the received and the total size, at most once per [`PROGRESS_INTERVAL`].
     fn draw_progress(&mut self, remaining: u64) {
         let now = Instant::now();
         let due = self
@@ -255,8 +261,8 @@ impl Download {
         }
         self.progress_drawn_at = Some(now);
         let done = humanized(self.size);
-        let all = humanized(self.size + remaining);
-        show_progress(&format!("{done} of {all}"));
+        let total = humanized(self.size + remaining);
+        show_progress(&format!("{done} of {total}"));
     }
 
     fn end_progress(&mut self) {

@@ -88,6 +88,7 @@ fn image_status(image: &ImageReader) -> Result<Backup, ImageError> {
     Ok(summary.finish(image.bytes()))
 }
 
+/// Returns the summary of a Quorate database, from the rows of all its tables.
 fn database_status(backend: &Backend) -> Result<Backup, ImageError> {
     let txn = backend.read()?;
     let mut summary = Summary::default();
@@ -120,6 +121,7 @@ impl Summary {
         self.backup.hash = crc32c_append(self.backup.hash, name);
     }
 
+    /// Adds a row to the CRC, and updates the revision, the live keys or the storage version. Rows must come in key order.
     fn add_row(&mut self, bucket: &[u8], key: &[u8], value: Bytes) {
         let backup = &mut self.backup;
         backup.hash = crc32c_append(backup.hash, key);

@@ -83,13 +83,13 @@ impl Target {
                 name.display()
             ));
         }
-        let used_streams = file.metadata().map_or_else(
-            |_| StdStreams::default(),
-            |target| StdStreams {
+        let used_streams = match file.metadata() {
+            Ok(target) => StdStreams {
                 stdout: is_same_file(io::stdout().as_fd(), &target),
                 stderr: is_same_file(io::stderr().as_fd(), &target),
             },
-        );
+            Err(_) => StdStreams::default(),
+        };
         Ok(Target {
             file: Some(file),
             rename_to: None,
@@ -129,6 +129,7 @@ impl Target {
     /// Appends bytes to the target. A pipe or a device is written on another thread, so that a slow reader does not
     /// block the connection to the server.
     pub(super) async fn write(&mut self, bytes: Bytes) -> io::Result<()> {
+        // The file moves into the write and back. After a failed write, it is closed.
         let mut file = self.file.take().ok_or(io::ErrorKind::BrokenPipe)?;
         let write = move || file.write_all(&bytes).map(|()| file);
         let written = if self.rename_to.is_some() {
@@ -206,6 +207,7 @@ fn descriptor(directory: &Path, path: &Path) -> Option<u32> {
     (fs::canonicalize(directory).ok()? == own).then_some(number)
 }
 
+/// Opens a file descriptor of this process for writing. `path` is its entry in `/dev/fd` or `/proc`.
 fn open_descriptor(number: u32, path: &Path) -> io::Result<File> {
     // Duplicating the descriptor keeps the file position and append mode, so that a shell's `>>` and other writers
     // work.

@@ -47,24 +47,19 @@ pub(super) fn render(members: &[Member], rows: &[&Row], columns: Option<usize>) 
         let mut cells = vec![name.clone()];
         match &row.now {
             Ok(now) => {
-                cells.extend(values(
-                    row.before.as_ref(),
-                    now,
-                    newest.map_or(0, |status| status.raft_index),
-                ));
-                notes.extend(now.status.errors.iter().map(|error| {
+                let committed = newest.map_or(0, |status| status.raft_index);
+                cells.extend(values(row.before.as_ref(), now, committed));
+                for error in &now.status.errors {
+                    // All members report the same alarms. Without the name, each is listed once.
                     if StatusError::of(error).is_alarm() {
-                        error.trim().to_owned()
+                        notes.insert(error.trim().to_owned());
                     } else {
-                        format!("{name}: {error}")
+                        notes.insert(format!("{name}: {error}"));
                     }
-                }));
-                notes.extend(
-                    now.metrics
-                        .as_ref()
-                        .err()
-                        .map(|error| format!("{name}: no metrics: {error}")),
-                );
+                }
+                if let Err(error) = &now.metrics {
+                    notes.insert(format!("{name}: no metrics: {error}"));
+                }
             }
             Err(error) => {
                 cells.push("no response".to_owned());
@@ -76,21 +71,21 @@ pub(super) fn render(members: &[Member], rows: &[&Row], columns: Option<usize>) 
     }
     table.sort();
     out.extend(render_to_fit(&table, columns.unwrap_or(usize::MAX)));
-    let unstarted = members
-        .iter()
-        .filter(|member| member.client_ur_ls.is_empty());
-    notes.extend(unstarted.map(|member| format!("{:x}: not started", member.id)));
-    out.extend(
-        notes
-            .into_iter()
-            .flat_map(|note| format!("{}\n", escape_line(&note)).into_bytes()),
-    );
+    for member in members {
+        if member.client_ur_ls.is_empty() {
+            notes.insert(format!("{:x}: not started", member.id));
+        }
+    }
+    for note in notes {
+        out.extend(format!("{}\n", escape_line(&note)).into_bytes());
+    }
     out
 }
 
 /// Renders the rows in as many tables as it takes to stay within `columns`. Each table begins with the names.
 fn render_to_fit(rows: &[Vec<String>], columns: usize) -> Vec<u8> {
-    let part = |start: usize, end: usize| {
+    // Renders the names and the columns from `start` up to `end`.
+    let render_part = |start: usize, end: usize| {
         let heads = [&HEADS[..1], &HEADS[start..end]].concat();
         let cells = rows
             .iter()
@@ -105,9 +100,10 @@ fn render_to_fit(rows: &[Vec<String>], columns: usize) -> Vec<u8> {
     let mut out = Vec::new();
     let mut start = 1;
     while start < HEADS.len() {
-        let end = (start + 1..=HEADS.len()).rfind(|end| fits(part(start, *end)));
-        let end = end.unwrap_or(HEADS.len());
-        out.extend(part(start, end));
+        let widest_end = (start + 1..=HEADS.len()).rfind(|end| fits(render_part(start, *end)));
+        // If not even one column fits, splitting does not help.
+        let end = widest_end.unwrap_or(HEADS.len());
+        out.extend(render_part(start, end));
         start = end;
     }
     out
@@ -138,23 +134,15 @@ fn summary(members: &[Member], newest: Option<&StatusResponse>) -> String {
 /// Returns the name of a row's member, found by its id or, without a response, by its client URL. Returns the endpoint
 /// if no member matches.
 fn row_name(members: &[Member], row: &Row) -> String {
-    let id = row
-        .now
-        .as_ref()
-        .ok()
-        .and_then(|now| now.status.header)
-        .map(|header| header.member_id);
-    let is_it = |member: &&Member| {
-        id.map_or_else(
-            || member.client_ur_ls.contains(&row.endpoint),
-            |id| member.id == id,
-        )
-    };
-    members
-        .iter()
-        .find(is_it)
-        .map_or(&row.endpoint, |member| &member.name)
-        .clone()
+    let header = row.now.as_ref().ok().and_then(|now| now.status.header);
+    let member = members.iter().find(|member| match header {
+        Some(header) => member.id == header.member_id,
+        None => member.client_ur_ls.contains(&row.endpoint),
+    });
+    match member {
+        Some(member) => member.name.clone(),
+        None => row.endpoint.clone(),
+    }
 }
 
 /// Returns the cells of a member's row after its name, with rates between the samples `before` and `now`. `committed`
@@ -169,8 +157,11 @@ fn values(before: Option<&Sample>, now: &Sample, committed: u64) -> [String; HEA
     let metrics = now.metrics.as_ref().ok();
     let earlier = before.and_then(|before| before.metrics.as_ref().ok());
     let gauge = |name| metrics?.value(name);
-    let rate =
-        |name| Some(metrics?.increase(earlier?, name)? / (now.at - before?.at).as_secs_f64());
+    let rate = |name| {
+        let increase = metrics?.increase(earlier?, name)?;
+        let elapsed = now.at - before?.at;
+        Some(increase / elapsed.as_secs_f64())
+    };
     let p99_ms = |name| Some(metrics?.p99(earlier?, name)? * 1e3);
     let cell = |value: Option<f64>, unit: &str| {
         value.map_or(UNKNOWN.to_owned(), |value| format!("{value:.0}{unit}"))

@@ -21,10 +21,11 @@ pub(super) struct Keyboard {
 impl Keyboard {
     /// Returns `None` unless the program runs in the foreground of a terminal, and prints there.
     pub(super) fn open() -> Outcome<Option<Self>> {
-        let is_shown =
+        let is_in_foreground =
             io::stdout().is_terminal() && tcgetpgrp(io::stdin()) == Ok(rustix::process::getpgrp());
-        let Some(former_mode) = tcgetattr(io::stdin()).ok().filter(|_| is_shown) else {
-            return Ok(None);
+        let former_mode = match tcgetattr(io::stdin()) {
+            Ok(mode) if is_in_foreground => mode,
+            _ => return Ok(None),
         };
         let interrupt = Interrupt::unless_ignored()?;
         let mut mode = former_mode.clone();

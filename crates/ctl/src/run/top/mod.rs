@@ -42,6 +42,7 @@ enum View {
     Clients,
 }
 
+/// Runs `top`. On a terminal, keys switch between the views and the sort orders.
 pub(super) async fn top(invocation: Invocation) -> Outcome {
     let interval = invocation.flags.duration("interval");
     if interval < INTERVAL_MIN || invocation.flags.int("iterations") < 0 {
@@ -68,7 +69,8 @@ pub(super) async fn top(invocation: Invocation) -> Outcome {
     let s = invocation.connect().await?;
     let is_live =
         !s.flags.bool("once") && (view == View::Members || s.printer.format != Format::Json);
-    let Some(mut keyboard) = (if is_live { Keyboard::open()? } else { None }) else {
+    let keyboard = if is_live { Keyboard::open()? } else { None };
+    let Some(mut keyboard) = keyboard else {
         return match view {
             View::Members => show(&s, interval, "").await,
             _ => show_traffic(&s, interval, view, measure, "").await,
@@ -106,7 +108,9 @@ fn iterations(s: &Connected) -> i64 {
     }
 }
 
-/// Prints keys or clients as [`show`] does. A live view shows an error, and goes on.
+/// Prints a frame of the keys or the clients after each `interval`, sorted by the measure with index `measure`.
+///
+/// `help` is the footer of an interactive view, and is otherwise empty. Only an interactive view continues after an error.
 async fn show_traffic(
     s: &Connected,
     interval: Duration,
@@ -115,18 +119,19 @@ async fn show_traffic(
     help: &str,
 ) -> Outcome {
     let cluster = Remote::new(s);
+    let is_interactive = !help.is_empty();
     for round in 1.. {
         let frame = match query::traffic(&cluster).await {
             Ok(mut all) => {
                 traffic::sort(&mut all.result, measure);
-                let height = lines().filter(|_| !help.is_empty());
+                let height = lines().filter(|_| is_interactive);
                 match s.printer.format {
                     Format::Json => format!("{}\n", serde_json::json!(all)),
                     _ => traffic::render(&all, view, measure, columns().unwrap_or(COLUMNS), height),
                 }
             }
-            Err(failure) if help.is_empty() => return Err(failure.into()),
-            Err(failure) => format!("Error: {}\n", failure.message),
+            Err(failure) if is_interactive => format!("Error: {}\n", failure.message),
+            Err(failure) => return Err(failure.into()),
         };
         if s.flags.bool("once") || s.printer.format == Format::Json {
             print_or_end(frame.as_bytes())?;
@@ -141,7 +146,8 @@ async fn show_traffic(
     Ok(())
 }
 
-/// Prints a frame after each `interval`, until `--iterations` is reached or the output is closed.
+/// Prints a frame of the members, followed by `help`, after each `interval`. Ends when `--iterations` is reached or the
+/// output is closed.
 async fn show(s: &Connected, interval: Duration, help: &str) -> Outcome {
     let mut members = member_list(&s.client, s.flags.duration("command-timeout"))
         .await
@@ -166,12 +172,14 @@ async fn show(s: &Connected, interval: Duration, help: &str) -> Outcome {
         if let Some(client) = responding {
             members = member_list(client, timeout).await.unwrap_or(members);
         }
+        if round == 0 {
+            continue;
+        }
         let rows: Vec<&Row> = probes.iter().map(|probe| &probe.row).collect();
-        if round > 0
-            && (!print_frame(
-                &[&frame::render(&members, &rows, columns()), help.as_bytes()].concat(),
-            )? || round == iterations(s))
-        {
+        let mut frame = frame::render(&members, &rows, columns());
+        frame.extend_from_slice(help.as_bytes());
+        let is_output_open = print_frame(&frame)?;
+        if !is_output_open || round == iterations(s) {
             break;
         }
     }
@@ -205,21 +213,19 @@ fn endpoints(s: &Connected, members: &[Member], probes: &[Probe]) -> Vec<String>
         .filter_map(|member| member.client_ur_ls.first().cloned())
         .collect();
     let responds = |probe: &Probe| probe.row.now.is_ok() && endpoints.contains(&probe.row.endpoint);
-    if endpoints.is_empty() || !(probes.is_empty() || probes.iter().any(responds)) {
-        let is_new = |given: &&String| {
-            !endpoints
-                .iter()
-                .any(|url| url == *given || url.ends_with(&format!("//{given}")))
-        };
-        let given: Vec<String> = s
-            .settings
-            .endpoints
-            .iter()
-            .filter(is_new)
-            .cloned()
-            .collect();
-        endpoints.extend(given);
+    let is_reachable = probes.is_empty() || probes.iter().any(responds);
+    if !endpoints.is_empty() && is_reachable {
+        return endpoints;
     }
+    // A given endpoint may lack the scheme.
+    let is_listed = |given: &String| {
+        endpoints
+            .iter()
+            .any(|url| url == given || url.ends_with(&format!("//{given}")))
+    };
+    let mut unlisted = s.settings.endpoints.clone();
+    unlisted.retain(|given| !is_listed(given));
+    endpoints.extend(unlisted);
     endpoints
 }
 
@@ -232,12 +238,16 @@ async fn sample_all(
 ) -> Vec<Probe> {
     let mut tasks = JoinSet::new();
     for endpoint in endpoints {
-        let old = known
+        let position = known
             .iter()
-            .position(|probe| probe.row.endpoint == endpoint)
-            .map(|at| known.swap_remove(at));
-        let (mut client, before) =
-            old.map_or((None, None), |probe| (probe.client, probe.row.now.ok()));
+            .position(|probe| probe.row.endpoint == endpoint);
+        let (mut client, before) = match position {
+            Some(at) => {
+                let previous = known.swap_remove(at);
+                (previous.client, previous.row.now.ok())
+            }
+            None => (None, None),
+        };
         let settings = Rc::clone(settings);
         tasks.spawn_local(async move {
             let now = sample(&mut client, &settings, &endpoint, timeout)

@@ -11,8 +11,13 @@ pub(super) const MEASURES: [&str; 4] = ["ops", "bytes", "scanned", "events"];
 const HEADS: [&str; 5] = ["READS", "WRITES", "BYTES", "SCANNED", "EVENTS"];
 /// Width of these columns with their gaps.
 const NUMBERS_WIDTH: usize = 39;
-/// Rows of the main table, of the one with prefixes or connections, and of the lagging watchers.
-const ROWS: (usize, usize, usize) = (20, 5, 5);
+/// Rows of the main table if the height is not limited, and the fewest that it gets in a small terminal.
+const MAIN_ROWS_DEFAULT: usize = 20;
+const MAIN_ROWS_MIN: usize = 3;
+/// Rows of each table below it: the prefixes or connections, and the lagging watchers.
+const SECONDARY_ROWS_MAX: usize = 5;
+/// Lines that are reserved for the heading of the main table, the empty lines and the footer.
+const RESERVED_LINES: usize = 6;
 
 /// Sorts all tables by a measure.
 pub(super) fn sort(traffic: &mut Traffic, measure: usize) {
@@ -46,54 +51,70 @@ pub(super) fn render(
             rate(traffic.error.max(1.0))
         );
     }
-    let room = width.saturating_sub(NUMBERS_WIDTH).max(20);
-    let keys = |head, rows: &[Row<String>], count, end: &str| {
-        let rows = rows
-            .iter()
-            .take(count)
-            .map(|row| cells(row, [shorten(&format!("{}{end}", row.item), room)]));
-        table(&[&HEADS[..], &[head]].concat(), HEADS.len(), rows)
+    let name_width = width.saturating_sub(NUMBERS_WIDTH).max(20);
+    let key_table = |heading, rows: &[Row<String>], count, suffix: &str| {
+        counts_table(heading, rows, count, |key| {
+            shorten(&format!("{key}{suffix}"), name_width)
+        })
     };
-    let clients = |head, rows: &[Row<Client>], count| {
-        table(
-            &[&HEADS[..], &[head]].concat(),
-            HEADS.len(),
-            rows.iter()
-                .take(count)
-                .map(|row| cells(row, [client_text(&row.item, room)])),
-        )
+    let client_table = |heading, rows: &[Row<Client>], count| {
+        counts_table(heading, rows, count, |client| {
+            client_text(client, name_width)
+        })
     };
     let mut below = match view {
-        View::Keys => keys("PREFIX", &traffic.prefixes, ROWS.1, "*"),
-        _ => clients("CONNECTION", &traffic.connections, ROWS.1),
+        View::Keys => key_table("PREFIX", &traffic.prefixes, SECONDARY_ROWS_MAX, "*"),
+        _ => client_table("CONNECTION", &traffic.connections, SECONDARY_ROWS_MAX),
     };
     if !traffic.lagging_watchers.is_empty() {
-        let half = width.saturating_sub(20) / 2;
-        let watchers = traffic.lagging_watchers.iter().take(ROWS.2);
-        let rows = watchers.map(|watcher| {
-            vec![
-                watcher.revisions.to_string(),
-                shorten(&watcher.keys, half),
-                client_text(&watcher.client, half),
-            ]
-        });
-        below = below + "\n" + &table(&["REVISIONS BEHIND", "WATCHER", "CLIENT"], 1, rows);
+        below.push('\n');
+        below += &watcher_table(traffic, width);
     }
-    below.extend(
-        missing(&all.missing)
-            .lines()
-            .map(|line| shorten(line, width) + "\n"),
-    );
-    let count = height.map_or(ROWS.0, |height| {
-        height
-            .saturating_sub(head.lines().count() + below.lines().count() + 6)
-            .max(3)
-    });
+    for line in missing(&all.missing).lines() {
+        below += &shorten(line, width);
+        below.push('\n');
+    }
+    let used_lines = head.lines().count() + below.lines().count() + RESERVED_LINES;
+    let count = match height {
+        Some(height) => height.saturating_sub(used_lines).max(MAIN_ROWS_MIN),
+        None => MAIN_ROWS_DEFAULT,
+    };
     let main = match view {
-        View::Keys => keys("KEY OR RANGE", &traffic.keys, count, ""),
-        _ => clients("CLIENT", &traffic.clients, count),
+        View::Keys => key_table("KEY OR RANGE", &traffic.keys, count, ""),
+        _ => client_table("CLIENT", &traffic.clients, count),
     };
     format!("{head}\n{main}\n{below}")
+}
+
+/// Formats the first `count` rows with their numbers, and with the `name` of their item in the column `heading`.
+fn counts_table<T>(
+    heading: &str,
+    rows: &[Row<T>],
+    count: usize,
+    name: impl Fn(&T) -> String,
+) -> String {
+    let heads = [&HEADS[..], &[heading]].concat();
+    let rows = rows.iter().take(count).map(|row| {
+        let mut cells = Vec::from(numbers(&row.counts));
+        cells.push(name(&row.item));
+        cells
+    });
+    table(&heads, HEADS.len(), rows)
+}
+
+/// Formats the lagging watchers in at most `width` columns.
+fn watcher_table(traffic: &Traffic, width: usize) -> String {
+    // The keys and the client share the width that the first column and the gaps leave.
+    let text_width = width.saturating_sub(20) / 2;
+    let watchers = traffic.lagging_watchers.iter().take(SECONDARY_ROWS_MAX);
+    let rows = watchers.map(|watcher| {
+        vec![
+            watcher.revisions.to_string(),
+            shorten(&watcher.keys, text_width),
+            client_text(&watcher.client, text_width),
+        ]
+    });
+    table(&["REVISIONS BEHIND", "WATCHER", "CLIENT"], 1, rows)
 }
 
 fn numbers(counts: &Counts) -> [String; 5] {
@@ -107,25 +128,20 @@ fn numbers(counts: &Counts) -> [String; 5] {
     .map(rate)
 }
 
-fn cells<T>(row: &Row<T>, name: [String; 1]) -> Vec<String> {
-    numbers(&row.counts).into_iter().chain(name).collect()
-}
-
 /// Describes a client. If that is too long, the library is cut first, and the address last.
 fn client_text(client: &Client, width: usize) -> String {
-    let left = width.saturating_sub(client.address.chars().count() + 1);
-    let user = shorten(&client.user, left.max(4));
-    let library = String::from_iter(
-        client
-            .library
-            .chars()
-            .take(left.saturating_sub(user.chars().count() + usize::from(!user.is_empty()))),
-    );
-    let parts = [user, client.address.clone(), library];
-    shorten(
-        &Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join(" "),
-        width,
-    )
+    // Each part takes one more column for the space after it.
+    let beside_address = width.saturating_sub(client.address.chars().count() + 1);
+    let user = shorten(&client.user, beside_address.max(4));
+    let user_width = match user.chars().count() {
+        0 => 0,
+        len => len + 1,
+    };
+    let library_width = beside_address.saturating_sub(user_width);
+    let library = String::from_iter(client.library.chars().take(library_width));
+    let mut parts = vec![user, client.address.clone(), library];
+    parts.retain(|part| !part.is_empty());
+    shorten(&parts.join(" "), width)
 }
 
 #[cfg(test)]

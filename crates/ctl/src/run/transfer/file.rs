@@ -87,9 +87,13 @@ impl Reader {
 
     /// Returns true if only one of the two prefixes ends with a slash.
     pub(super) fn changes_separator(&self) -> bool {
-        let differs =
-            |to: &Vec<u8>| !to.is_empty() && to.ends_with(b"/") != self.prefix.ends_with(b"/");
-        !self.prefix.is_empty() && self.to_prefix.as_ref().is_some_and(differs)
+        let Some(to_prefix) = &self.to_prefix else {
+            return false;
+        };
+        if self.prefix.is_empty() || to_prefix.is_empty() {
+            return false;
+        }
+        to_prefix.ends_with(b"/") != self.prefix.ends_with(b"/")
     }
 
     /// Goes to the first key.
@@ -115,7 +119,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Returns the next key with its value, or `None` at the end of a sound file.
+    /// Returns the next key, under its new prefix, with its value. Returns `None` at the end of an intact file.
     pub(super) fn next_key(&mut self) -> Outcome<Option<(Bytes, Bytes)>> {
         let (key, value) = match self.next_line()? {
             Some(Line::Key { key, value }) => (key.0, value.0),
@@ -129,13 +133,12 @@ impl Reader {
             Some(_) => return Err(self.fault("a file can hold only one export")),
             None => return Err(self.fault("the export is truncated")),
         };
-        let Some(rest) = key
-            .strip_prefix(&self.prefix[..])
-            .filter(|_| key > self.last_key)
-        else {
-            return Err(self.fault("the key is out of order or outside the exported prefix"));
+        let suffix = match key.strip_prefix(&self.prefix[..]) {
+            Some(suffix) if key > self.last_key => suffix,
+            _ => return Err(self.fault("the key is out of order or outside the exported prefix")),
         };
-        let target = [self.to_prefix.as_ref().unwrap_or(&self.prefix), rest].concat();
+        let new_prefix = self.to_prefix.as_ref().unwrap_or(&self.prefix);
+        let target = [new_prefix, suffix].concat();
         if target.is_empty() {
             return Err(self.fault("the key would be empty with this --to-prefix"));
         }

@@ -30,6 +30,7 @@ const PAGE_BYTES_MAX: usize = 8 << 20;
 const BATCH_KEYS_MAX: usize = 32;
 const BATCH_BYTES: usize = 256 << 10;
 
+/// Runs `export`: prints the keys under a prefix at one revision, except those with a lease.
 pub(super) async fn export(invocation: Invocation) -> Outcome {
     if invocation.args.len() != 1 {
         return Err(Failure::bad_args(
@@ -37,6 +38,7 @@ pub(super) async fn export(invocation: Invocation) -> Outcome {
         ));
     }
     let s = invocation.connect().await?;
+    // A second client refuses oversized pages, which are then requested with fewer keys.
     let mut settings = s.settings.clone();
     settings.max_response_bytes = settings.max_response_bytes.min(PAGE_BYTES_MAX);
     settings.warn = |_| {};
@@ -56,8 +58,9 @@ pub(super) async fn export(invocation: Invocation) -> Outcome {
             request.revision = page.header.unwrap_or_default().revision;
         }
         let mut text = String::new();
-        if std::mem::take(&mut is_first) {
+        if is_first {
             text += &Line::start(prefix, request.revision).to_text();
+            is_first = false;
         }
         for kv in &page.kvs {
             // Without its lease, a lock would never be released.
@@ -75,6 +78,7 @@ pub(super) async fn export(invocation: Invocation) -> Outcome {
             break;
         };
         request.key = [&last.key[..], &[0]].concat().into();
+        // The next page is sized by the average key of this one, but grows at most fourfold.
         let fitting = (page.kvs.len() * PAGE_BYTES / page.encoded_len()).clamp(1, PAGE_KEYS_MAX);
         request.limit = i64::try_from(fitting).unwrap_or(1).min(4 * request.limit);
     }
@@ -111,6 +115,7 @@ async fn read_page(
     .await
 }
 
+/// Runs `import`: checks the whole file, and then writes its keys in batches.
 pub(super) async fn import(invocation: Invocation) -> Outcome {
     let [path] = &invocation.args[..] else {
         return Err(Failure::bad_args("import needs one file"));
@@ -138,6 +143,7 @@ pub(super) async fn import(invocation: Invocation) -> Outcome {
     let mut batch = Vec::new();
     let mut bytes = 0;
     while let Some((key, value)) = reader.next_key()? {
+        // The transaction has the key in a comparison, a put and a read.
         let size = 3 * key.len() + value.len();
         if batch.len() == BATCH_KEYS_MAX || bytes + size > BATCH_BYTES {
             counts.write(&s, &std::mem::take(&mut batch)).await?;

@@ -31,15 +31,15 @@ impl Counts {
         let creations = batch.iter().map(|(key, value)| create(key, value));
         let written = match txn(s, creations.collect()).await {
             Ok(responses) => self.replace(s, batch, responses).await,
-            Err(error) => match (Refusal::of(&error), batch) {
-                (Some(_), [_, _, ..]) => {
+            Err(error) => match Refusal::of(&error) {
+                Some(_) if batch.len() > 1 => {
                     for single in batch.chunks(1) {
                         Box::pin(self.write(s, single)).await?;
                     }
                     Ok(())
                 }
-                (Some(Refusal::TooLargeForClient | Refusal::TooLargeForCluster), [pair]) => {
-                    self.write_without_txn(s, pair).await
+                Some(Refusal::TooLargeForClient | Refusal::TooLargeForCluster) => {
+                    self.write_without_txn(s, &batch[0]).await
                 }
                 _ => Err(error),
             },
@@ -56,10 +56,13 @@ impl Counts {
     ) -> Result<(), CallError> {
         let mut replacements = Vec::new();
         for ((key, value), response) in batch.iter().zip(responses) {
-            match existing(response) {
-                None => self.written += 1,
-                Some(kv) if self.count_if_kept(s, &kv, value) => {}
-                Some(kv) => replacements.push(op(Request::RequestPut(put(key, value, Some(&kv))))),
+            let Some(kv) = existing(response) else {
+                self.written += 1;
+                continue;
+            };
+            let is_kept = self.count_if_kept(s, &kv, value);
+            if !is_kept {
+                replacements.push(op(Request::RequestPut(put(key, value, Some(&kv)))));
             }
         }
         self.written += txn(s, replacements).await?.len();
@@ -72,12 +75,15 @@ impl Counts {
         s: &Connected,
         (key, value): &Pair,
     ) -> Result<(), CallError> {
-        let found: pb::RangeResponse = call(s, "KV/Range", get(key)).await?;
-        let existing = found.kvs.first();
-        if !existing.is_some_and(|kv| self.count_if_kept(s, kv, value)) {
-            let _: pb::PutResponse = call(s, "KV/Put", put(key, value, existing)).await?;
-            self.written += 1;
+        let response: pb::RangeResponse = call(s, "KV/Range", get(key)).await?;
+        let existing = response.kvs.first();
+        if let Some(kv) = existing
+            && self.count_if_kept(s, kv, value)
+        {
+            return Ok(());
         }
+        let _: pb::PutResponse = call(s, "KV/Put", put(key, value, existing)).await?;
+        self.written += 1;
         Ok(())
     }
 
@@ -95,6 +101,7 @@ impl Counts {
         true
     }
 
+    /// Returns the failure of an import that has stopped at this key.
     fn failure(&self, (key, value): &Pair, error: &CallError) -> Failure {
         let cause = match Refusal::of(error) {
             Some(refusal) => refusal.explain(put(key, value, None).encoded_len(), 0),
@@ -169,6 +176,7 @@ fn create(key: &Bytes, value: &Bytes) -> pb::RequestOp {
     }))
 }
 
+/// Returns the key that a [`create`] operation has found, or `None` if it has created the key.
 fn existing(response: pb::ResponseOp) -> Option<KeyValue> {
     match response.response? {
         Response::ResponseTxn(mut txn) => existing(txn.responses.pop()?),

@@ -52,20 +52,22 @@ pub(super) async fn import(invocation: Invocation) -> Outcome {
     let layout = Layout::new(&invocation.flags.string("prefix"));
     let import = Import::new(&layout, &dump, now_ns().unsigned_abs()).map_err(to_failure)?;
     let s = invocation.connect().await?;
+    // `begin` requires an empty v2 store, and `restart` an unfinished import.
     if !commit(&s, import.begin).await? && !commit(&s, import.restart).await? {
         return Err(Failure::error(
             "the cluster already has v2 keys, users or roles; an import requires an empty v2 store",
         ));
     }
     for step in import.steps {
-        let failure = match commit(&s, step).await {
-            Ok(true) => continue,
-            Ok(false) => return Err(Failure::error("another import has started")),
-            Err(failure) => failure.message.unwrap_or_default(),
-        };
-        return Err(Failure::error(format!(
-            "{failure}; the v2 API serves no keys until you rerun the import"
-        )));
+        let is_current = commit(&s, step).await.map_err(|failure| {
+            let cause = failure.message.unwrap_or_default();
+            Failure::error(format!(
+                "{cause}; the v2 API serves no keys until you rerun the import"
+            ))
+        })?;
+        if !is_current {
+            return Err(Failure::error("another import has started"));
+        }
     }
     let nodes = dump.nodes.len();
     let users = dump.users.len();

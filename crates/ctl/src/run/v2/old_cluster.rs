@@ -32,6 +32,7 @@ struct Source<'a> {
 pub(super) async fn read(url: &str, flags: &Flags) -> Result<Dump, String> {
     let source = Source::new(url, flags)?;
     let mut paths = flags.list("hidden");
+    // The empty path is the root.
     paths.push(String::new());
     for _ in 0..ATTEMPTS_MAX {
         let Some(dump) = source.read_at_one_index(&paths).await? else {
@@ -43,11 +44,8 @@ pub(super) async fn read(url: &str, flags: &Flags) -> Result<Dump, String> {
                 "Warning: nodes whose names begin with _ cannot be listed; specify them with --hidden, or import the data directory",
             );
         }
-        if source
-            .get("/v2/auth/enable")
-            .await
-            .is_ok_and(|response| response.body.trim_ascii() == br#"{"enabled":true}"#)
-        {
+        let auth = source.get("/v2/auth/enable").await;
+        if auth.is_ok_and(|response| response.body.trim_ascii() == br#"{"enabled":true}"#) {
             print_error(
                 "Warning: authentication is enabled in the old cluster but stays disabled here; import the data directory to keep users and roles",
             );
@@ -61,10 +59,10 @@ pub(super) async fn read(url: &str, flags: &Flags) -> Result<Dump, String> {
 fn warn_of_replaced_bytes(dump: &Dump) {
     let is_marked =
         |bytes: &[u8]| String::from_utf8_lossy(bytes).contains(char::REPLACEMENT_CHARACTER);
-    let mut nodes = dump.nodes.values();
-    if let Some(node) = nodes.find(|node| {
+    let first_marked = dump.nodes.values().find(|node| {
         is_marked(node.path.as_bytes()) || node.value.as_deref().is_some_and(is_marked)
-    }) {
+    });
+    if let Some(node) = first_marked {
         print_error(&format!(
             "Warning: the old cluster may have replaced bytes that are not UTF-8, first in {:?}; import the data directory to preserve them",
             node.path
@@ -112,7 +110,8 @@ impl<'a> Source<'a> {
                 .header("X-Etcd-Index")
                 .and_then(|index| index.parse().ok());
             dump.index = index.ok_or_else(|| format!("{} does not serve the v2 API", self.url))?;
-            if *first_index.get_or_insert(dump.index) != dump.index {
+            let first_index = *first_index.get_or_insert(dump.index);
+            if dump.index != first_index {
                 return Ok(None);
             }
             dump.add_response(&response.body)

@@ -122,6 +122,7 @@ pub(super) fn interactive_arguments(
     Ok((flags, [environment.words(), keys].concat(), exec))
 }
 
+/// Returns the parameters of a watch. `keys` has the key and an optional range end, and `exec` the command for each event.
 pub(super) fn parse_watch(
     flags: &Flags,
     keys: &[Vec<u8>],
@@ -131,7 +132,11 @@ pub(super) fn parse_watch(
         return Err(BAD_ARGS);
     };
     let prefix = flags.bool("prefix");
-    let (key, range_end) = match keys.get(1).filter(|_| keys.len() == 2) {
+    let end = match keys {
+        [_, end] => Some(end),
+        _ => None,
+    };
+    let (key, range_end) = match end {
         Some(_) if prefix => return Err("`range_end` and `--prefix` are mutually exclusive"),
         Some(end) => (key.clone(), end.clone()),
         None if prefix && key.is_empty() => (FROM_KEY.to_vec(), FROM_KEY.to_vec()),

@@ -13,17 +13,17 @@ pub(super) async fn list(invocation: Invocation) -> Outcome {
     if !invocation.args.is_empty() {
         return Err(Failure::bad_args("alarm list command accepts no arguments"));
     }
-    let s = invocation.connect().await?;
-    let answer = fetch(&s, s.deadline())
+    let ctx = invocation.connect().await?;
+    let answer = fetch(&ctx, ctx.deadline())
         .await
         .map_err(super::invocation::to_failure)?;
-    print(&s.printer.alarm(&answer)?);
+    print(&ctx.printer.alarm(&answer)?);
     Ok(())
 }
 
 /// Returns all alarms of the cluster.
-pub(super) async fn fetch(s: &Connected, deadline: Deadline) -> Result<AlarmResponse, CallError> {
-    s.client
+pub(super) async fn fetch(ctx: &Connected, deadline: Deadline) -> Result<AlarmResponse, CallError> {
+    ctx.client
         .call(
             "Maintenance/Alarm",
             &AlarmRequest::default(),
@@ -40,9 +40,9 @@ pub(super) async fn disarm(invocation: Invocation) -> Outcome {
             "alarm disarm command accepts no arguments",
         ));
     }
-    let s = invocation.connect().await?;
-    let deadline = s.deadline();
-    let raised = fetch(&s, deadline)
+    let ctx = invocation.connect().await?;
+    let deadline = ctx.deadline();
+    let raised = fetch(&ctx, deadline)
         .await
         .map_err(super::invocation::to_failure)?;
     // The printed response combines several responses, and has no header.
@@ -53,7 +53,7 @@ pub(super) async fn disarm(invocation: Invocation) -> Outcome {
             member_id: alarm.member_id,
             alarm: alarm.alarm,
         };
-        let answer: AlarmResponse = s
+        let answer: AlarmResponse = ctx
             .call(
                 "Maintenance/Alarm",
                 request,
@@ -63,6 +63,6 @@ pub(super) async fn disarm(invocation: Invocation) -> Outcome {
             .await?;
         cleared.alarms.extend(answer.alarms);
     }
-    print(&s.printer.alarm(&cleared)?);
+    print(&ctx.printer.alarm(&cleared)?);
     Ok(())
 }

@@ -27,10 +27,10 @@ fn check_no_arguments(invocation: &Invocation, command: &str) -> Outcome {
 /// Enables authentication. If the user root only lacks the root role, creates that role and grants it first.
 pub(super) async fn enable(invocation: Invocation) -> Outcome {
     check_no_arguments(&invocation, "enable")?;
-    let s = invocation.connect().await?;
-    let deadline = s.deadline();
+    let ctx = invocation.connect().await?;
+    let deadline = ctx.deadline();
     loop {
-        let answer: Result<AuthEnableResponse, CallError> = s
+        let answer: Result<AuthEnableResponse, CallError> = ctx
             .client
             .call(
                 "Auth/AuthEnable",
@@ -45,14 +45,14 @@ pub(super) async fn enable(invocation: Invocation) -> Outcome {
                 let role = AuthRoleAddRequest {
                     name: ROOT.to_owned(),
                 };
-                let _: AuthRoleAddResponse = s
+                let _: AuthRoleAddResponse = ctx
                     .call("Auth/RoleAdd", role, deadline, RetryPolicy::NonRepeatable)
                     .await?;
                 let grant = AuthUserGrantRoleRequest {
                     user: ROOT.to_owned(),
                     role: ROOT.to_owned(),
                 };
-                let _: AuthUserGrantRoleResponse = s
+                let _: AuthUserGrantRoleResponse = ctx
                     .call(
                         "Auth/UserGrantRole",
                         grant,
@@ -70,12 +70,12 @@ pub(super) async fn enable(invocation: Invocation) -> Outcome {
 
 pub(super) async fn disable(invocation: Invocation) -> Outcome {
     check_no_arguments(&invocation, "disable")?;
-    let s = invocation.connect().await?;
-    let _: AuthDisableResponse = s
+    let ctx = invocation.connect().await?;
+    let _: AuthDisableResponse = ctx
         .call(
             "Auth/AuthDisable",
             AuthDisableRequest {},
-            s.deadline(),
+            ctx.deadline(),
             RetryPolicy::NonRepeatable,
         )
         .await?;
@@ -85,15 +85,15 @@ pub(super) async fn disable(invocation: Invocation) -> Outcome {
 
 pub(super) async fn status(invocation: Invocation) -> Outcome {
     check_no_arguments(&invocation, "status")?;
-    let s = invocation.connect().await?;
-    let answer = s
+    let ctx = invocation.connect().await?;
+    let answer = ctx
         .call(
             "Auth/AuthStatus",
             AuthStatusRequest {},
-            s.deadline(),
+            ctx.deadline(),
             RetryPolicy::Repeatable,
         )
         .await?;
-    print(&s.printer.auth_status(&answer)?);
+    print(&ctx.printer.auth_status(&answer)?);
     Ok(())
 }

@@ -71,7 +71,7 @@ impl<'a> Holder<'a> {
     /// Adds a key with `value` and a new lease of `ttl` seconds to the lock or election `name`, and waits until that
     /// key is the oldest one. Fails if a signal arrives first, or with the message `expired` if the lease ends first.
     pub(super) async fn acquire(
-        s: &'a Connected,
+        ctx: &'a Connected,
         name: &[u8],
         value: Bytes,
         ttl: i64,
@@ -80,7 +80,7 @@ impl<'a> Holder<'a> {
     ) -> Outcome<Holder<'a>> {
         let canceled = || Failure::error("context canceled");
         let (mut holder, is_first) = tokio::select! {
-            joined = Self::join(s, KeyQueue::new(name), value, ttl, expired) => joined?,
+            joined = Self::join(ctx, KeyQueue::new(name), value, ttl, expired) => joined?,
             () = interrupt.wait() => return Err(canceled()),
         };
         if is_first {
@@ -100,14 +100,14 @@ impl<'a> Holder<'a> {
             },
         };
         // If this fails, the key is deleted with its lease.
-        let _ = holder.release(s.deadline()).await;
+        let _ = holder.release(ctx.deadline()).await;
         Err(failure)
     }
 
     /// Adds a key with a new lease to the queue. The second value is true if the key is the oldest one. Fails with
     /// `expired_message` if the lease ends first.
     async fn join(
-        s: &'a Connected,
+        ctx: &'a Connected,
         queue: KeyQueue,
         value: Bytes,
         ttl: i64,
@@ -115,9 +115,9 @@ impl<'a> Holder<'a> {
     ) -> Outcome<(Holder<'a>, bool)> {
         // A lease whose response is lost has no key, and expires.
         let request = LeaseGrantRequest { ttl, id: 0 };
-        let granted = retry::call(&s.client, "Lease/LeaseGrant", &request).await;
+        let granted = retry::call(&ctx.client, "Lease/LeaseGrant", &request).await;
         let LeaseGrantResponse { id, .. } = granted.map_err(to_failure)?;
-        let lease = Rc::new(Lease::new(&s.client, id));
+        let lease = Rc::new(Lease::new(&ctx.client, id));
         let expiry_failure = |end| Loss::Lease(end).into_failure(expired_message);
         let first_renewal = lease.begin().await.map_err(expiry_failure)?;
         // This future renews the lease for as long as it is polled.
@@ -134,11 +134,11 @@ impl<'a> Holder<'a> {
         let added = tokio::select! {
             biased;
             end = &mut lease_ended => return Err(expiry_failure(end)),
-            response = txn(s, queue.add(id, value)) => queue.added(id, &response?),
+            response = txn(ctx, queue.add(id, value)) => queue.added(id, &response?),
         };
         let holder = Holder {
             key: Key {
-                s,
+                ctx,
                 queue,
                 entry: added.key,
                 lease,
@@ -176,19 +176,19 @@ impl<'a> Holder<'a> {
         expired: &str,
         mut interrupt: Interrupt,
     ) -> Outcome {
-        let s = self.key.s;
+        let ctx = self.key.ctx;
         let request = RangeRequest {
             key: self.key().clone(),
             ..RangeRequest::default()
         };
         // Ends only with a failure. The lease is renewed while the key is read and printed.
         let print_key = async {
-            let response = retry::call(&s.client, "KV/Range", &request).await;
+            let response = retry::call(&ctx.client, "KV/Range", &request).await;
             let response: RangeResponse = response.map_err(to_failure)?;
             if response.kvs.is_empty() {
                 return Err(Failure::error("lock lost on init"));
             }
-            try_print(&s.printer.range(&response)?)?;
+            try_print(&ctx.printer.range(&response)?)?;
             std::future::pending().await
         };
         let printed = tokio::select! {
@@ -198,7 +198,7 @@ impl<'a> Holder<'a> {
             failed = print_key => failed,
         };
         // The key is released even if it could not be printed.
-        let released = self.release(s.deadline()).await;
+        let released = self.release(ctx.deadline()).await;
         printed?;
         released?.map_err(|loss| loss.into_failure(expired))
     }
@@ -206,7 +206,7 @@ impl<'a> Holder<'a> {
     /// Deletes the key, which gives up the lock or the leadership. Does not revoke the lease. The inner result is an error if
     /// the key was gone already.
     pub(super) async fn release(&self, deadline: Option<Instant>) -> Outcome<Result<(), Loss>> {
-        let client = &self.key.s.client;
+        let client = &self.key.ctx.client;
         let delete = self.key.entry.delete();
         // Number of deletions that may have reached a server.
         let sent = Cell::new(0);
@@ -235,7 +235,7 @@ impl<'a> Holder<'a> {
 
 /// Key of this program in a queue.
 struct Key<'a> {
-    s: &'a Connected,
+    ctx: &'a Connected,
     queue: KeyQueue,
     entry: QueuedKey,
     lease: Rc<Lease<'a>>,
@@ -248,7 +248,7 @@ impl Key<'_> {
             let wait_for_predecessor = async {
                 let position = self.position().await?;
                 if let Position::Behind { key, revision } = &position {
-                    watch_deletion(self.s, key, *revision).await?;
+                    watch_deletion(self.ctx, key, *revision).await?;
                 }
                 Ok(position)
             };
@@ -274,7 +274,7 @@ impl Key<'_> {
                         _ => return Ok(true),
                     },
                 };
-                watch_deletion(self.s, &self.entry.key, revision).await
+                watch_deletion(self.ctx, &self.entry.key, revision).await
             };
             match self.unless_reopened(is_deleted).await {
                 Ok(Some(true)) => return,
@@ -287,7 +287,7 @@ impl Key<'_> {
     }
 
     async fn position(&self) -> Outcome<Position> {
-        let found = txn(self.s, self.queue.find(&self.entry)).await?;
+        let found = txn(self.ctx, self.queue.find(&self.entry)).await?;
         Ok(self.entry.position(&found))
     }
 
@@ -305,14 +305,14 @@ impl Key<'_> {
 }
 
 /// Runs a transaction that may be repeated.
-async fn txn(s: &Connected, request: TxnRequest) -> Outcome<TxnResponse> {
-    retry::call(&s.client, "KV/Txn", &request)
+async fn txn(ctx: &Connected, request: TxnRequest) -> Outcome<TxnResponse> {
+    retry::call(&ctx.client, "KV/Txn", &request)
         .await
         .map_err(to_failure)
 }
 
 /// Waits for a deletion of `key` after `revision`. Returns false if the watch ends first.
-async fn watch_deletion(s: &Connected, key: &Bytes, revision: i64) -> Outcome<bool> {
+async fn watch_deletion(ctx: &Connected, key: &Bytes, revision: i64) -> Outcome<bool> {
     let deletion = WatchCreateRequest {
         key: key.clone(),
         start_revision: revision + 1,
@@ -320,7 +320,7 @@ async fn watch_deletion(s: &Connected, key: &Bytes, revision: i64) -> Outcome<bo
         ..WatchCreateRequest::default()
     };
     // Puts are filtered out, so any event is the deletion.
-    let deleted = watch_until(s, deletion, |_| Ok(Some(()))).await?;
+    let deleted = watch_until(ctx, deletion, |_| Ok(Some(()))).await?;
     Ok(deleted.is_some())
 }
 
@@ -328,7 +328,7 @@ async fn watch_deletion(s: &Connected, key: &Bytes, revision: i64) -> Outcome<bo
 /// stream breaks, the member has no leader, the token is stale or the revision is compacted, so that the keys must be read
 /// again.
 pub(super) async fn watch_until<T>(
-    s: &Connected,
+    ctx: &Connected,
     request: WatchCreateRequest,
     mut check: impl FnMut(WatchResponse) -> Outcome<Option<T>>,
 ) -> Outcome<Option<T>> {
@@ -339,7 +339,7 @@ pub(super) async fn watch_until<T>(
     sender.try_send(request).expect("a new queue has room");
     // The outer error is a broken stream, from which the client may recover. The inner outcome is final.
     let watched = async {
-        let opened = s.client.stream("Watch/Watch", requests, true).await;
+        let opened = ctx.client.stream("Watch/Watch", requests, true).await;
         let mut responses: tonic::Streaming<WatchResponse> = opened?;
         loop {
             let response = responses.message().await.map_err(CallError::Status)?;
@@ -347,7 +347,7 @@ pub(super) async fn watch_until<T>(
             if response.compact_revision != 0 {
                 return Ok(Ok(None));
             }
-            if s.client.is_stale_token(&response.cancel_reason) {
+            if ctx.client.is_stale_token(&response.cancel_reason) {
                 let status = Status::unauthenticated(response.cancel_reason);
                 return Err(CallError::Status(status));
             }
@@ -366,7 +366,9 @@ pub(super) async fn watch_until<T>(
     match watched.await {
         Ok(outcome) => outcome,
         Err(error) => {
-            retry::recover(&s.client, error).await.map_err(to_failure)?;
+            retry::recover(&ctx.client, error)
+                .await
+                .map_err(to_failure)?;
             Ok(None)
         }
     }

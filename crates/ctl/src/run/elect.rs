@@ -32,14 +32,14 @@ pub(super) async fn elect(invocation: Invocation) -> Outcome {
             ));
         }
     };
-    let s = invocation.connect().await?;
+    let ctx = invocation.connect().await?;
     let mut interrupt = Interrupt::new()?;
     if let Some(proposal) = proposal {
-        return campaign(&s, &name, proposal, interrupt).await;
+        return campaign(&ctx, &name, proposal, interrupt).await;
     }
     let queue = KeyQueue::new(&name);
     tokio::select! {
-        ended = observe(&s, &queue) => ended,
+        ended = observe(&ctx, &queue) => ended,
         () = interrupt.wait() => Ok(()),
     }
 }
@@ -47,27 +47,27 @@ pub(super) async fn elect(invocation: Invocation) -> Outcome {
 /// Joins the election `name` with a proposal, waits until elected, prints its key, and resigns
 /// when a signal arrives. Fails if the key or its lease is lost first.
 async fn campaign(
-    s: &Connected,
+    ctx: &Connected,
     name: &[u8],
     proposal: Bytes,
     mut interrupt: Interrupt,
 ) -> Outcome {
     let expired = "elect: session expired";
-    let held = Holder::acquire(s, name, proposal, TTL_DEFAULT_S, expired, &mut interrupt).await?;
+    let held = Holder::acquire(ctx, name, proposal, TTL_DEFAULT_S, expired, &mut interrupt).await?;
     held.hold_until_signal(expired, interrupt).await
 }
 
 /// Prints each leader of the election, and each new value that a leader sets. Only an error ends it.
-async fn observe(s: &Connected, queue: &KeyQueue) -> Outcome {
+async fn observe(ctx: &Connected, queue: &KeyQueue) -> Outcome {
     let mut shown = KeyValue::default();
     loop {
-        let oldest = retry::call(&s.client, "KV/Range", &queue.oldest()).await;
+        let oldest = retry::call(&ctx.client, "KV/Range", &queue.oldest()).await;
         let oldest: RangeResponse = oldest.map_err(to_failure)?;
         let (header, leader) = match oldest.kvs.into_iter().next() {
             Some(leader) => (oldest.header.unwrap_or_default(), leader),
             None => {
                 let revision = oldest.header.unwrap_or_default().revision;
-                let Some(first) = first_put(s, queue, revision).await? else {
+                let Some(first) = first_put(ctx, queue, revision).await? else {
                     continue;
                 };
                 first
@@ -75,7 +75,7 @@ async fn observe(s: &Connected, queue: &KeyQueue) -> Outcome {
         };
         // After a broken watch, the leader may still be the same.
         if leader != shown {
-            show(s, header, leader.clone())?;
+            show(ctx, header, leader.clone())?;
             shown = leader;
         }
         let changes = WatchCreateRequest {
@@ -84,14 +84,14 @@ async fn observe(s: &Connected, queue: &KeyQueue) -> Outcome {
             ..WatchCreateRequest::default()
         };
         // A put is a new value of this leader. A deletion ends the watch, and the next leader is looked up.
-        watch_until(s, changes, |response| {
+        watch_until(ctx, changes, |response| {
             for event in response.events {
                 let is_put = event.r#type() == EventType::Put;
                 let Some(leader) = event.kv.filter(|_| is_put) else {
                     return Ok(Some(()));
                 };
                 shown = leader.clone();
-                show(s, response.header.unwrap_or_default(), leader)?;
+                show(ctx, response.header.unwrap_or_default(), leader)?;
             }
             Ok(None)
         })
@@ -102,7 +102,7 @@ async fn observe(s: &Connected, queue: &KeyQueue) -> Outcome {
 /// Waits for the first put after `revision` in an empty election queue, and returns its key with a header at its
 /// revision. Returns `None` if the queue must be read again.
 async fn first_put(
-    s: &Connected,
+    ctx: &Connected,
     queue: &KeyQueue,
     revision: i64,
 ) -> Outcome<Option<(ResponseHeader, KeyValue)>> {
@@ -113,7 +113,7 @@ async fn first_put(
         start_revision: revision + 1,
         ..WatchCreateRequest::default()
     };
-    watch_until(s, puts, |response| {
+    watch_until(ctx, puts, |response| {
         let header = response.header.unwrap_or_default();
         let mut events = response.events.into_iter();
         let put = events.find(|event| event.r#type() == EventType::Put);
@@ -127,11 +127,11 @@ async fn first_put(
 }
 
 /// Prints the leader's key and value like the response to a `get`.
-fn show(s: &Connected, header: ResponseHeader, leader: KeyValue) -> Outcome {
+fn show(ctx: &Connected, header: ResponseHeader, leader: KeyValue) -> Outcome {
     let answer = RangeResponse {
         header: Some(header),
         kvs: vec![leader],
         ..RangeResponse::default()
     };
-    print_or_end(&s.printer.range(&answer)?)
+    print_or_end(&ctx.printer.range(&answer)?)
 }

@@ -23,17 +23,17 @@ use crate::terminal::{print, print_error};
 const PERMISSION_DENIED: &str = "etcdserver: permission denied";
 
 /// Returns the given endpoints, or with `--cluster` the client URLs of all members.
-pub(super) async fn endpoints(s: &Connected) -> Outcome<Vec<String>> {
-    if !s.flags.bool("cluster") {
-        return Ok(s.settings.endpoints.clone());
+pub(super) async fn endpoints(ctx: &Connected) -> Outcome<Vec<String>> {
+    if !ctx.flags.bool("cluster") {
+        return Ok(ctx.settings.endpoints.clone());
     }
     let request = MemberListRequest { linearizable: true };
-    let answer: Result<MemberListResponse, CallError> = s
+    let answer: Result<MemberListResponse, CallError> = ctx
         .client
         .call(
             "Cluster/MemberList",
             &request,
-            s.deadline(),
+            ctx.deadline(),
             RetryPolicy::Repeatable,
         )
         .await;
@@ -60,8 +60,8 @@ pub(super) async fn client_for_endpoint(
 }
 
 /// Creates a client for a single endpoint. A failed login ends the command with status 2.
-async fn connect(s: &Connected, endpoint: &str) -> Outcome<Client> {
-    let client = client_for_endpoint(&s.settings, endpoint).await;
+async fn connect(ctx: &Connected, endpoint: &str) -> Outcome<Client> {
+    let client = client_for_endpoint(&ctx.settings, endpoint).await;
     client.map_err(|e| Failure::new(exit_status::BAD_CONNECTION, e.to_string()))
 }
 
@@ -87,10 +87,10 @@ pub(super) async fn health(mut invocation: Invocation) -> Outcome {
 }
 
 /// Checks all endpoints in parallel, and prints them in the order of their responses. Fails if any is unhealthy.
-async fn check_all(s: Connected) -> Outcome {
-    let endpoints = endpoints(&s).await?;
-    let settings = Rc::new(s.settings.clone());
-    let timeout = s.flags.duration("command-timeout");
+async fn check_all(ctx: Connected) -> Outcome {
+    let endpoints = endpoints(&ctx).await?;
+    let settings = Rc::new(ctx.settings.clone());
+    let timeout = ctx.flags.duration("command-timeout");
     let local = LocalSet::new();
     let mut checks = JoinSet::new();
     for endpoint in endpoints {
@@ -112,12 +112,12 @@ async fn check_all(s: Connected) -> Outcome {
         }
     };
     local.run_until(collect).await;
-    print(&s.printer.endpoint_health(&answers)?);
+    print(&ctx.printer.endpoint_health(&answers)?);
     let unhealthy: Vec<&EndpointResult<Health>> = answers
         .iter()
         .filter(|result| !result.response.error.is_empty())
         .collect();
-    if s.printer.format == Format::Simple {
+    if ctx.printer.format == Format::Simple {
         for result in &unhealthy {
             print_error(&format!(
                 "{} is unhealthy: failed to commit proposal: {}",
@@ -190,16 +190,16 @@ async fn alarms(client: &Client, deadline: Deadline) -> String {
 
 /// Prints the status of each endpoint that responds. Fails afterwards if any did not.
 pub(super) async fn status(invocation: Invocation) -> Outcome {
-    let s = invocation.connect().await?;
+    let ctx = invocation.connect().await?;
     let mut answers = Vec::new();
     let mut failed = false;
-    for endpoint in endpoints(&s).await? {
-        let client = connect(&s, &endpoint).await?;
+    for endpoint in endpoints(&ctx).await? {
+        let client = connect(&ctx, &endpoint).await?;
         match client
             .call(
                 "Maintenance/Status",
                 &WITH_WARNINGS,
-                s.deadline(),
+                ctx.deadline(),
                 RetryPolicy::Repeatable,
             )
             .await
@@ -224,7 +224,7 @@ pub(super) async fn status(invocation: Invocation) -> Outcome {
             }
         }
     }
-    print(&s.printer.endpoint_status(&answers)?);
+    print(&ctx.printer.endpoint_status(&answers)?);
     if failed {
         return Err(Failure::silent(exit_status::ERROR));
     }
@@ -233,19 +233,19 @@ pub(super) async fn status(invocation: Invocation) -> Outcome {
 
 /// Prints the hash of the key history of each endpoint that responds. Fails afterwards if any did not.
 pub(super) async fn hash_kv(invocation: Invocation) -> Outcome {
-    let s = invocation.connect().await?;
+    let ctx = invocation.connect().await?;
     let request = HashKvRequest {
-        revision: s.flags.int("rev"),
+        revision: ctx.flags.int("rev"),
     };
     let mut answers = Vec::new();
     let mut last_error = None;
-    for endpoint in endpoints(&s).await? {
-        let client = connect(&s, &endpoint).await?;
+    for endpoint in endpoints(&ctx).await? {
+        let client = connect(&ctx, &endpoint).await?;
         match client
             .call(
                 "Maintenance/HashKV",
                 &request,
-                s.deadline(),
+                ctx.deadline(),
                 RetryPolicy::Repeatable,
             )
             .await
@@ -262,7 +262,7 @@ pub(super) async fn hash_kv(invocation: Invocation) -> Outcome {
             }
         }
     }
-    print(&s.printer.endpoint_hash_kv(&answers)?);
+    print(&ctx.printer.endpoint_hash_kv(&answers)?);
     match last_error {
         Some(error) => Err(Failure::error(error.to_string())),
         None => Ok(()),
@@ -271,16 +271,16 @@ pub(super) async fn hash_kv(invocation: Invocation) -> Outcome {
 
 /// Defragments the endpoints one after another. Goes on if a defragmentation fails, and then fails at the end.
 pub(super) async fn defrag(invocation: Invocation) -> Outcome {
-    let s = invocation.connect().await?;
+    let ctx = invocation.connect().await?;
     let mut failed = false;
-    for endpoint in endpoints(&s).await? {
-        let client = connect(&s, &endpoint).await?;
+    for endpoint in endpoints(&ctx).await? {
+        let client = connect(&ctx, &endpoint).await?;
         let begun = Instant::now();
         let answer: Result<DefragmentResponse, CallError> = client
             .call(
                 "Maintenance/Defragment",
                 &DefragmentRequest {},
-                s.deadline(),
+                ctx.deadline(),
                 RetryPolicy::NonRepeatable,
             )
             .await;
@@ -309,10 +309,10 @@ pub(super) async fn move_leader(invocation: Invocation) -> Outcome {
         return Err(Failure::bad_args("move-leader command needs 1 argument"));
     };
     let target = parse_uint(target, 16).map_err(Failure::bad_args)?;
-    let s = invocation.connect().await?;
-    let deadline = s.deadline();
-    for endpoint in &s.settings.endpoints {
-        let client = connect(&s, endpoint).await?;
+    let ctx = invocation.connect().await?;
+    let deadline = ctx.deadline();
+    for endpoint in &ctx.settings.endpoints {
+        let client = connect(&ctx, endpoint).await?;
         let answer: Result<StatusResponse, CallError> = client
             .call(
                 "Maintenance/Status",
@@ -336,10 +336,10 @@ pub(super) async fn move_leader(invocation: Invocation) -> Outcome {
             )
             .await;
         let moved = moved.map_err(super::invocation::to_failure)?;
-        print(&s.printer.move_leader(member_id, target, &moved)?);
+        print(&ctx.printer.move_leader(member_id, target, &moved)?);
         return Ok(());
     }
-    let given = s.settings.endpoints.join(" ");
+    let given = ctx.settings.endpoints.join(" ");
     Err(Failure::bad_args(format!(
         "no leader endpoint given at [{given}]"
     )))

@@ -15,17 +15,17 @@ use crate::terminal::print;
 
 pub(super) async fn get(invocation: Invocation) -> Outcome {
     let request = kv_requests::range(&invocation.flags, &invocation.args)?;
-    let s = invocation.connect().await?;
-    let deadline = s.deadline();
-    let mut answer: RangeResponse = if s.flags.bool("stream") {
-        stream(&s, request, deadline).await?
+    let ctx = invocation.connect().await?;
+    let deadline = ctx.deadline();
+    let mut answer: RangeResponse = if ctx.flags.bool("stream") {
+        stream(&ctx, request, deadline).await?
     } else {
-        s.call("KV/Range", request, deadline, RetryPolicy::Repeatable)
+        ctx.call("KV/Range", request, deadline, RetryPolicy::Repeatable)
             .await?
     };
-    if s.flags.bool("decode") {
+    if ctx.flags.bool("decode") {
         for kv in &mut answer.kvs {
-            let extras = super::insight::extras(&s);
+            let extras = super::insight::extras(&ctx);
             let value = Value::new(&kv.key, &kv.value, kv.mod_revision, extras, &Limits::NONE);
             // Other values are printed as they are stored.
             if value.format == quorate_console::Format::Kubernetes || value.has_hidden_data {
@@ -33,13 +33,13 @@ pub(super) async fn get(invocation: Invocation) -> Outcome {
             }
         }
     }
-    let mut printer = s.printer;
-    if s.flags.bool("count-only") && printer.format != Format::Fields {
+    let mut printer = ctx.printer;
+    if ctx.flags.bool("count-only") && printer.format != Format::Fields {
         return Err(Failure::bad_args(
             "--count-only is only for `--write-out=fields`",
         ));
     }
-    if s.flags.bool("print-value-only") {
+    if ctx.flags.bool("print-value-only") {
         if printer.format != Format::Simple {
             return Err(Failure::bad_args(
                 "print-value-only is only for `--write-out=simple`",
@@ -53,11 +53,11 @@ pub(super) async fn get(invocation: Invocation) -> Outcome {
 
 /// Reads a range as a stream and joins its chunks.
 async fn stream(
-    s: &Connected,
+    ctx: &Connected,
     request: RangeRequest,
     deadline: Deadline,
 ) -> Outcome<RangeResponse> {
-    let parts = s
+    let parts = ctx
         .client
         .server_stream("KV/RangeStream", request, deadline)
         .await;
@@ -80,26 +80,31 @@ async fn stream(
 
 pub(super) async fn put(invocation: Invocation) -> Outcome {
     let request = kv_requests::put(&invocation.flags, &invocation.args)?;
-    let s = invocation.connect().await?;
-    let answer = s
-        .call("KV/Put", request, s.deadline(), RetryPolicy::NonRepeatable)
+    let ctx = invocation.connect().await?;
+    let answer = ctx
+        .call(
+            "KV/Put",
+            request,
+            ctx.deadline(),
+            RetryPolicy::NonRepeatable,
+        )
         .await?;
-    print(&s.printer.put(&answer)?);
+    print(&ctx.printer.put(&answer)?);
     Ok(())
 }
 
 pub(super) async fn del(invocation: Invocation) -> Outcome {
     let request = kv_requests::delete(&invocation.flags, &invocation.args).await?;
-    let s = invocation.connect().await?;
-    let answer = s
+    let ctx = invocation.connect().await?;
+    let answer = ctx
         .call(
             "KV/DeleteRange",
             request,
-            s.deadline(),
+            ctx.deadline(),
             RetryPolicy::NonRepeatable,
         )
         .await?;
-    print(&s.printer.delete(&answer)?);
+    print(&ctx.printer.delete(&answer)?);
     Ok(())
 }
 
@@ -111,12 +116,12 @@ pub(super) async fn compaction(invocation: Invocation) -> Outcome {
         revision: parse_int(revision, 10).map_err(Failure::error)?,
         physical: invocation.flags.bool("physical"),
     };
-    let s = invocation.connect().await?;
-    let _: CompactionResponse = s
+    let ctx = invocation.connect().await?;
+    let _: CompactionResponse = ctx
         .call(
             "KV/Compact",
             request,
-            s.deadline(),
+            ctx.deadline(),
             RetryPolicy::NonRepeatable,
         )
         .await?;

@@ -38,39 +38,39 @@ pub(super) async fn grant(invocation: Invocation) -> Outcome {
         return Err(Failure::bad_args("lease grant command needs TTL argument"));
     };
     let ttl = parse_int(ttl, 10).map_err(|e| Failure::bad_args(format!("bad TTL ({e})")))?;
-    let s = invocation.connect().await?;
+    let ctx = invocation.connect().await?;
     let request = LeaseGrantRequest { ttl, id: 0 };
-    let answer: Result<LeaseGrantResponse, CallError> = s
+    let answer: Result<LeaseGrantResponse, CallError> = ctx
         .client
         .call(
             "Lease/LeaseGrant",
             &request,
-            s.deadline(),
+            ctx.deadline(),
             RetryPolicy::NonRepeatable,
         )
         .await;
     let answer = answer.map_err(|e| Failure::error(format!("failed to grant lease ({e})")))?;
-    print(&s.printer.lease_grant(&answer)?);
+    print(&ctx.printer.lease_grant(&answer)?);
     Ok(())
 }
 
 pub(super) async fn revoke(invocation: Invocation) -> Outcome {
     let id = lease_id(&invocation.args, "lease revoke command needs 1 argument")?;
-    let s = invocation.connect().await?;
+    let ctx = invocation.connect().await?;
     let request = LeaseRevokeRequest { id };
-    let answer: Result<LeaseRevokeResponse, CallError> = s
+    let answer: Result<LeaseRevokeResponse, CallError> = ctx
         .client
         .call(
             "Lease/LeaseRevoke",
             &request,
-            s.deadline(),
+            ctx.deadline(),
             RetryPolicy::NonRepeatable,
         )
         .await;
     let answer = answer.map_err(|e| Failure::error(format!("failed to revoke lease ({e})")))?;
     let line = format!("lease {id:016x} revoked");
     print(
-        &s.printer
+        &ctx.printer
             .line(&answer, answer.header.as_ref(), line.as_bytes())?,
     );
     Ok(())
@@ -82,9 +82,9 @@ pub(super) async fn time_to_live(invocation: Invocation) -> Outcome {
         "lease timetolive command needs lease ID as argument",
     )?;
     let keys = invocation.flags.bool("keys");
-    let s = invocation.connect().await?;
+    let ctx = invocation.connect().await?;
     let request = LeaseTimeToLiveRequest { id, keys };
-    let answer = s
+    let answer = ctx
         .client
         .call(
             "Lease/LeaseTimeToLive",
@@ -94,15 +94,15 @@ pub(super) async fn time_to_live(invocation: Invocation) -> Outcome {
         )
         .await;
     print(
-        &s.printer
+        &ctx.printer
             .lease_time_to_live(&answer.map_err(bad_connection)?, keys)?,
     );
     Ok(())
 }
 
 pub(super) async fn list(invocation: Invocation) -> Outcome {
-    let s = invocation.connect().await?;
-    let answer = s
+    let ctx = invocation.connect().await?;
+    let answer = ctx
         .client
         .call(
             "Lease/LeaseLeases",
@@ -111,7 +111,7 @@ pub(super) async fn list(invocation: Invocation) -> Outcome {
             RetryPolicy::Repeatable,
         )
         .await;
-    print(&s.printer.lease_list(&answer.map_err(bad_connection)?)?);
+    print(&ctx.printer.lease_list(&answer.map_err(bad_connection)?)?);
     Ok(())
 }
 
@@ -121,34 +121,34 @@ pub(super) async fn keep_alive(invocation: Invocation) -> Outcome {
         &invocation.args,
         "lease keep-alive command needs lease ID as argument",
     )?;
-    let s = invocation.connect().await?;
-    let lease = Lease::new(&s.client, id);
+    let ctx = invocation.connect().await?;
+    let lease = Lease::new(&ctx.client, id);
     let end = match lease.begin().await {
-        Ok(first) if s.flags.bool("once") => {
-            print(&s.printer.lease_keep_alive(&first.response)?);
+        Ok(first) if ctx.flags.bool("once") => {
+            print(&ctx.printer.lease_keep_alive(&first.response)?);
             return Ok(());
         }
-        Err(LeaseEnd::NotFound) if s.flags.bool("once") => {
+        Err(LeaseEnd::NotFound) if ctx.flags.bool("once") => {
             return Err(Failure::new(exit_status::BAD_CONNECTION, NOT_FOUND));
         }
         Err(end) => end,
-        Ok(first) => renew_and_print(&s, &lease, first).await?,
+        Ok(first) => renew_and_print(&ctx, &lease, first).await?,
     };
     if let LeaseEnd::Refused(error) = end {
         return Err(bad_connection(error));
     }
-    if s.printer.format == Format::Simple {
+    if ctx.printer.format == Format::Simple {
         print(format!("lease {id:016x} expired or revoked.\n").as_bytes());
     }
     Ok(())
 }
 
 /// Keeps a lease alive after its `first` renewal, and prints each response. Returns how the lease ended.
-async fn renew_and_print(s: &Connected, lease: &Lease<'_>, first: Renewal) -> Outcome<LeaseEnd> {
+async fn renew_and_print(ctx: &Connected, lease: &Lease<'_>, first: Renewal) -> Outcome<LeaseEnd> {
     // Another thread prints, so that the lease stays alive while nobody reads the output.
     let (sender, lines) = mpsc::channel(UNPRINTED_MAX);
     let mut printing = tokio::task::spawn_blocking(move || print_lines(lines));
-    let show = |response| drop(sender.try_send(s.printer.lease_keep_alive(&response)));
+    let show = |response| drop(sender.try_send(ctx.printer.lease_keep_alive(&response)));
     let join_failure = |error: JoinError| Failure::error(error.to_string());
     let end = tokio::select! {
         end = lease.keep_alive(first, Validity::end, show) => end,

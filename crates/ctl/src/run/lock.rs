@@ -56,21 +56,21 @@ pub(super) async fn lock(invocation: Invocation) -> Outcome {
     };
     let name = name.clone();
     let command = command.to_vec();
-    let s = invocation.connect().await?;
+    let ctx = invocation.connect().await?;
     let mut interrupt = Interrupt::new()?;
-    let ttl = Some(s.flags.int("ttl")).filter(|ttl| *ttl > 0);
+    let ttl = Some(ctx.flags.int("ttl")).filter(|ttl| *ttl > 0);
     let ttl = ttl.unwrap_or(TTL_DEFAULT_S);
 
     let expired = "mutex: session is expired";
-    let held = Holder::acquire(&s, &name[..], Bytes::new(), ttl, expired, &mut interrupt).await?;
+    let held = Holder::acquire(&ctx, &name[..], Bytes::new(), ttl, expired, &mut interrupt).await?;
     if command.is_empty() {
         return held.hold_until_signal("session expired", interrupt).await;
     }
-    run_while_locked(&s, held, &command).await
+    run_while_locked(&ctx, held, &command).await
 }
 
 /// Runs `command`, and releases the lock after its end. Stops the command if the lock is lost.
-async fn run_while_locked(s: &Connected, mut held: Holder<'_>, command: &[Vec<u8>]) -> Outcome {
+async fn run_while_locked(ctx: &Connected, mut held: Holder<'_>, command: &[Vec<u8>]) -> Outcome {
     let lost =
         |loss: Loss, consequence: &str| Failure::error(format!("lock lost: {loss}; {consequence}"));
     let status = match process_tree::spawn(prepare(&held, command)) {
@@ -97,7 +97,7 @@ async fn run_while_locked(s: &Connected, mut held: Holder<'_>, command: &[Vec<u8
         }
     };
     // A release is useful until the lease expires, even if that is after the command timeout.
-    let deadline = s
+    let deadline = ctx
         .deadline()
         .map(|deadline| deadline.max(held.validity().end()));
     let released = held.release(deadline).await;

@@ -21,12 +21,15 @@ use crate::go::url::member_urls;
 use crate::print::{Format, MemberChange};
 use crate::terminal::print;
 
-pub(super) async fn member_list(s: &Connected, linearizable: bool) -> Outcome<MemberListResponse> {
+pub(super) async fn member_list(
+    ctx: &Connected,
+    linearizable: bool,
+) -> Outcome<MemberListResponse> {
     let request = MemberListRequest { linearizable };
-    s.call(
+    ctx.call(
         "Cluster/MemberList",
         request,
-        s.deadline(),
+        ctx.deadline(),
         RetryPolicy::Repeatable,
     )
     .await
@@ -34,9 +37,9 @@ pub(super) async fn member_list(s: &Connected, linearizable: bool) -> Outcome<Me
 
 pub(super) async fn list(invocation: Invocation) -> Outcome {
     let linearizable = !is_serializable(&invocation.flags.bytes("consistency"))?;
-    let s = invocation.connect().await?;
-    let answer = member_list(&s, linearizable).await?;
-    print(&s.printer.member_list(&answer)?);
+    let ctx = invocation.connect().await?;
+    let answer = member_list(&ctx, linearizable).await?;
+    print(&ctx.printer.member_list(&answer)?);
     Ok(())
 }
 
@@ -78,12 +81,12 @@ pub(super) async fn add(invocation: Invocation) -> Outcome {
         peer_ur_ls: peer_urls(&invocation)?,
         is_learner: invocation.flags.bool("learner") || invocation.flags.bool("auto-promote"),
     };
-    let s = invocation.connect().await?;
-    let answer: MemberAddResponse = s
+    let ctx = invocation.connect().await?;
+    let answer: MemberAddResponse = ctx
         .call(
             "Cluster/MemberAdd",
             request,
-            s.deadline(),
+            ctx.deadline(),
             RetryPolicy::NonRepeatable,
         )
         .await?;
@@ -98,10 +101,10 @@ pub(super) async fn add(invocation: Invocation) -> Outcome {
         member.id,
         cluster_id(answer.header.as_ref())
     );
-    print_member_change(&s, answer.header.as_ref(), &answer, line)?;
-    if s.printer.format == Format::Simple {
-        print(new_member_settings(&s, &s.text(0), &answer.members, member.id).as_bytes());
-        if s.flags.bool("auto-promote") {
+    print_member_change(&ctx, answer.header.as_ref(), &answer, line)?;
+    if ctx.printer.format == Format::Simple {
+        print(new_member_settings(&ctx, &ctx.text(0), &answer.members, member.id).as_bytes());
+        if ctx.flags.bool("auto-promote") {
             print(b"ETCD_AUTO_PROMOTE=\"true\"\n");
         }
     }
@@ -110,7 +113,7 @@ pub(super) async fn add(invocation: Invocation) -> Outcome {
 
 /// Returns the environment variables for starting the new member.
 pub(super) fn new_member_settings(
-    s: &Connected,
+    ctx: &Connected,
     name: &str,
     members: &[Member],
     id: u64,
@@ -124,7 +127,7 @@ pub(super) fn new_member_settings(
         "\nETCD_NAME={}\nETCD_INITIAL_CLUSTER={}\nETCD_INITIAL_ADVERTISE_PEER_URLS={}\nETCD_INITIAL_CLUSTER_STATE=\"existing\"\n",
         quote_for_shell(name.as_bytes()),
         quote_for_shell(cluster.join(",").as_bytes()),
-        quote_for_shell(&s.flags.bytes("peer-urls"))
+        quote_for_shell(&ctx.flags.bytes("peer-urls"))
     )
 }
 
@@ -144,7 +147,7 @@ fn cluster_id(header: Option<&ResponseHeader>) -> u64 {
 }
 
 fn print_member_change<M>(
-    s: &Connected,
+    ctx: &Connected,
     header: Option<&ResponseHeader>,
     message: &M,
     line: String,
@@ -157,7 +160,7 @@ where
         message,
         line,
     };
-    print(&s.printer.member_change(&change)?);
+    print(&ctx.printer.member_change(&change)?);
     Ok(())
 }
 
@@ -166,13 +169,13 @@ pub(super) async fn remove(invocation: Invocation) -> Outcome {
     remove_id(&invocation.connect().await?, id).await
 }
 
-pub(super) async fn remove_id(s: &Connected, id: u64) -> Outcome {
+pub(super) async fn remove_id(ctx: &Connected, id: u64) -> Outcome {
     let request = MemberRemoveRequest { id };
-    let answer: MemberRemoveResponse = s
+    let answer: MemberRemoveResponse = ctx
         .call(
             "Cluster/MemberRemove",
             request,
-            s.deadline(),
+            ctx.deadline(),
             RetryPolicy::NonRepeatable,
         )
         .await?;
@@ -181,19 +184,19 @@ pub(super) async fn remove_id(s: &Connected, id: u64) -> Outcome {
         "Member {id:16x} removed from cluster {:16x}\n",
         cluster_id(header)
     );
-    print_member_change(s, header, &answer, line)
+    print_member_change(ctx, header, &answer, line)
 }
 
 pub(super) async fn update(invocation: Invocation) -> Outcome {
     let id = member_id(&invocation)?;
     let peer_ur_ls = peer_urls(&invocation)?;
-    let s = invocation.connect().await?;
+    let ctx = invocation.connect().await?;
     let request = MemberUpdateRequest { id, peer_ur_ls };
-    let answer: MemberUpdateResponse = s
+    let answer: MemberUpdateResponse = ctx
         .call(
             "Cluster/MemberUpdate",
             request,
-            s.deadline(),
+            ctx.deadline(),
             RetryPolicy::NonRepeatable,
         )
         .await?;
@@ -202,18 +205,18 @@ pub(super) async fn update(invocation: Invocation) -> Outcome {
         "Member {id:16x} updated in cluster {:16x}\n",
         cluster_id(header)
     );
-    print_member_change(&s, header, &answer, line)
+    print_member_change(&ctx, header, &answer, line)
 }
 
 pub(super) async fn promote(invocation: Invocation) -> Outcome {
     let id = member_id(&invocation)?;
-    let s = invocation.connect().await?;
+    let ctx = invocation.connect().await?;
     let request = MemberPromoteRequest { id };
-    let answer: MemberPromoteResponse = s
+    let answer: MemberPromoteResponse = ctx
         .call(
             "Cluster/MemberPromote",
             request,
-            s.deadline(),
+            ctx.deadline(),
             RetryPolicy::NonRepeatable,
         )
         .await?;
@@ -222,7 +225,7 @@ pub(super) async fn promote(invocation: Invocation) -> Outcome {
         "Member {id:16x} promoted in cluster {:16x}\n",
         cluster_id(header)
     );
-    print_member_change(&s, header, &answer, line)
+    print_member_change(&ctx, header, &answer, line)
 }
 
 /// Runs `downgrade enable`, `cancel` or `validate`, as `action` says.
@@ -238,8 +241,8 @@ pub(super) async fn downgrade(invocation: Invocation, action: Action) -> Outcome
     if action != DowngradeAction::Cancel && invocation.args.len() > 1 {
         return Err(Failure::bad_args("too many arguments"));
     }
-    let s = invocation.connect().await?;
-    let version = s
+    let ctx = invocation.connect().await?;
+    let version = ctx
         .args
         .first()
         .map(|v| String::from_utf8_lossy(v).into_owned());
@@ -247,15 +250,15 @@ pub(super) async fn downgrade(invocation: Invocation, action: Action) -> Outcome
         action: action.into(),
         version: version.unwrap_or_default(),
     };
-    let answer: DowngradeResponse = s
+    let answer: DowngradeResponse = ctx
         .call(
             "Maintenance/Downgrade",
             request,
-            s.deadline(),
+            ctx.deadline(),
             RetryPolicy::NonRepeatable,
         )
         .await?;
-    print(&s.printer.downgrade(what, &answer)?);
+    print(&ctx.printer.downgrade(what, &answer)?);
     Ok(())
 }
 

@@ -79,17 +79,17 @@ pub(super) async fn make_mirror(invocation: Invocation) -> Outcome {
 }
 
 /// Creates the client for the destination cluster, from the argument and the `--dest-*` flags.
-async fn destination(s: &Connected) -> Outcome<Client> {
+async fn destination(ctx: &Connected) -> Outcome<Client> {
     let mut security = Security::default();
-    security.cert = file_flag(&s.flags, "dest-cert");
-    security.key = file_flag(&s.flags, "dest-key");
-    security.cacert = file_flag(&s.flags, "dest-cacert");
-    security.insecure_transport = s.flags.bool("dest-insecure-transport");
-    let mut settings = s.settings.clone();
-    settings.endpoints = vec![strip_credentials(&s.text(0))];
+    security.cert = file_flag(&ctx.flags, "dest-cert");
+    security.key = file_flag(&ctx.flags, "dest-key");
+    security.cacert = file_flag(&ctx.flags, "dest-cacert");
+    security.insecure_transport = ctx.flags.bool("dest-insecure-transport");
+    let mut settings = ctx.settings.clone();
+    settings.endpoints = vec![strip_credentials(&ctx.text(0))];
     settings.credentials = password_credentials(
-        s.flags.string("dest-user"),
-        s.flags.string("dest-password"),
+        ctx.flags.string("dest-user"),
+        ctx.flags.string("dest-password"),
         "Destination Password: ",
     )?;
     settings.tls = security

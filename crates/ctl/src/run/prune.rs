@@ -52,8 +52,8 @@ pub(super) async fn prune(invocation: Invocation) -> Outcome {
         );
         return Ok(());
     }
-    let s = invocation.connect().await?;
-    let members = member_list(&s, true).await?.members.into_iter();
+    let ctx = invocation.connect().await?;
+    let members = member_list(&ctx, true).await?.members.into_iter();
     let (leaving, staying): (Vec<_>, Vec<_>) =
         members.partition(|member| member.peer_ur_ls.iter().any(|url| urls.contains(url)));
     let voters = staying.iter().filter(|member| !member.is_learner).count() as u64;
@@ -64,7 +64,7 @@ pub(super) async fn prune(invocation: Invocation) -> Outcome {
         )));
     }
     for member in leaving {
-        remove_id(&s, member.id).await?;
+        remove_id(&ctx, member.id).await?;
     }
     Ok(())
 }

@@ -40,13 +40,13 @@ fn describe(step: Step) -> &'static str {
 pub(super) async fn replace(invocation: Invocation) -> Outcome {
     let id = member_id(&invocation)?;
     let urls = peer_urls(&invocation)?;
-    let mut s = invocation.connect().await?;
+    let mut ctx = invocation.connect().await?;
     // Refusals are expected, and are reported once.
-    s.settings.warn = |_| {};
-    s.client = quorate_client::Client::new(s.settings.clone())
+    ctx.settings.warn = |_| {};
+    ctx.client = quorate_client::Client::new(ctx.settings.clone())
         .await
         .map_err(to_failure)?;
-    let members = list(&s).await?;
+    let members = list(&ctx).await?;
     let has_url = |member: &&pb::Member| member.peer_ur_ls.iter().any(|url| urls.contains(url));
     let old = members.iter().find(|member| member.id == id);
     let new = members
@@ -54,7 +54,7 @@ pub(super) async fn replace(invocation: Invocation) -> Outcome {
         .filter(|member| member.id != id)
         .find(has_url);
     let is_alive = match old {
-        Some(old) => status_of(&s, old).await.is_some(),
+        Some(old) => status_of(&ctx, old).await.is_some(),
         None => false,
     };
     if is_alive && old.as_ref().is_some_and(has_url) {
@@ -66,8 +66,8 @@ pub(super) async fn replace(invocation: Invocation) -> Outcome {
     for (number, step) in (1..).zip(&steps) {
         print(format!("{number}. {}\n", describe(*step)).as_bytes());
     }
-    let mut warnings = Vec::from_iter(warning_about_pair(&s, id, old, new).await);
-    if old.is_some() && !is_alive && is_active_peer(&s, id).await {
+    let mut warnings = Vec::from_iter(warning_about_pair(&ctx, id, old, new).await);
+    if old.is_some() && !is_alive && is_active_peer(&ctx, id).await {
         warnings.push(format!("Member {id:x} is unreachable from here but still connected to the cluster. It would be removed first."));
     }
     if new.is_none() && members.iter().any(|m| m.is_learner && m.id != id) {
@@ -76,12 +76,12 @@ pub(super) async fn replace(invocation: Invocation) -> Outcome {
                 .to_owned(),
         );
     }
-    if s.flags.bool("dry-run") {
+    if ctx.flags.bool("dry-run") {
         warnings.iter().for_each(|warning| print_error(warning));
         return Ok(());
     }
     if !warnings.is_empty() {
-        confirm(&s.flags, &format!("{} Continue?", warnings.join(" "))).await?;
+        confirm(&ctx.flags, &format!("{} Continue?", warnings.join(" "))).await?;
     }
     let mut new_id = new.map_or(0, |new| new.id);
     // The new member takes over the name of an old one that no longer runs.
@@ -91,9 +91,9 @@ pub(super) async fn replace(invocation: Invocation) -> Outcome {
     };
     for step in steps {
         match step {
-            Step::Add => new_id = add(&s, &urls, name).await?,
-            Step::Promote => promote(&s, new_id).await?,
-            Step::Remove => remove(&s, id, new_id).await?,
+            Step::Add => new_id = add(&ctx, &urls, name).await?,
+            Step::Promote => promote(&ctx, new_id).await?,
+            Step::Remove => remove(&ctx, id, new_id).await?,
         }
     }
     print(format!("Member {id:x} was replaced by {new_id:x}\n").as_bytes());
@@ -103,7 +103,7 @@ pub(super) async fn replace(invocation: Invocation) -> Outcome {
 /// Returns a warning if the old and the new member are in a state that an interrupted run may leave, but that may also
 /// mean a mistyped ID or URL.
 async fn warning_about_pair(
-    s: &Connected,
+    ctx: &Connected,
     id: u64,
     old: Option<&pb::Member>,
     new: Option<&pb::Member>,
@@ -117,7 +117,7 @@ async fn warning_about_pair(
             // Only a read replica serves this call; other learners refuse it.
             let request = pb::MemberListRequest { linearizable: true };
             let list: Result<pb::MemberListResponse, _> =
-                call_member(s, new, "Cluster/MemberList", request).await;
+                call_member(ctx, new, "Cluster/MemberList", request).await;
             list.ok()
                 .map(|_| format!("The read replica {:x} would become a voter.", new.id))
         }
@@ -126,11 +126,11 @@ async fn warning_about_pair(
 }
 
 /// Returns true if the metrics of an endpoint show a connection to the member.
-async fn is_active_peer(s: &Connected, id: u64) -> bool {
+async fn is_active_peer(ctx: &Connected, id: u64) -> bool {
     let id = format!("{id:x}");
-    let timeout = s.flags.duration("command-timeout");
-    let endpoints = s.settings.endpoints.iter();
-    let metrics = join_all(endpoints.map(|url| fetch_metrics(&s.settings, url, timeout))).await;
+    let timeout = ctx.flags.duration("command-timeout");
+    let endpoints = ctx.settings.endpoints.iter();
+    let metrics = join_all(endpoints.map(|url| fetch_metrics(&ctx.settings, url, timeout))).await;
     let mut peers = metrics
         .iter()
         .flatten()
@@ -139,27 +139,27 @@ async fn is_active_peer(s: &Connected, id: u64) -> bool {
 }
 
 /// Adds the learner, and prints its settings. It gets `name` if that is free, and its id otherwise.
-async fn add(s: &Connected, urls: &[String], name: Option<&str>) -> Outcome<u64> {
+async fn add(ctx: &Connected, urls: &[String], name: Option<&str>) -> Outcome<u64> {
     let request = pb::MemberAddRequest {
         peer_ur_ls: urls.to_vec(),
         is_learner: true,
     };
-    let added: pb::MemberAddResponse = change(s, "Cluster/MemberAdd", request).await?;
+    let added: pb::MemberAddResponse = change(ctx, "Cluster/MemberAdd", request).await?;
     let id = added.member.map_or(0, |member| member.id);
-    let settings = new_member_settings(s, name.unwrap_or(&format!("{id:x}")), &added.members, id);
+    let settings = new_member_settings(ctx, name.unwrap_or(&format!("{id:x}")), &added.members, id);
     print(format!("Added {id:x}. Start it with an empty data directory and either --join or these settings:\n{settings}\n").as_bytes());
     Ok(id)
 }
 
 /// Waits until the learner has started and caught up, and promotes it.
-async fn promote(s: &Connected, id: u64) -> Outcome {
+async fn promote(ctx: &Connected, id: u64) -> Outcome {
     print_error(&format!(
         "Waiting for {id:x}. If interrupted, run the same command again."
     ));
     // The cluster's commit index in the previous round, which the learner must have applied.
     let mut committed = u64::MAX;
     loop {
-        let members = list(s).await?;
+        let members = list(ctx).await?;
         let learner = members.iter().find(|member| member.id == id);
         let learner = learner.ok_or_else(|| {
             Failure::error("the new member was removed before it could be promoted")
@@ -168,37 +168,41 @@ async fn promote(s: &Connected, id: u64) -> Outcome {
             return Ok(());
         }
         let has_started = !learner.client_ur_ls.is_empty();
-        let has_caught_up = match status_of(s, learner).await {
+        let has_caught_up = match status_of(ctx, learner).await {
             Some(status) => status.raft_applied_index >= committed,
             // If its client port is unreachable, the leader's own check must do, which allows a lag of a tenth of the log.
             None => true,
         };
         if has_started && has_caught_up {
-            let promoted: Outcome<pb::MemberPromoteResponse> =
-                change(s, "Cluster/MemberPromote", pb::MemberPromoteRequest { id }).await;
+            let promoted: Outcome<pb::MemberPromoteResponse> = change(
+                ctx,
+                "Cluster/MemberPromote",
+                pb::MemberPromoteRequest { id },
+            )
+            .await;
             let Err(failure) = promoted else {
                 return Ok(());
             };
             // A member that was started with `--join` may have promoted itself.
-            let is_voter = list(s).await?.iter().any(|m| m.id == id && !m.is_learner);
+            let is_voter = list(ctx).await?.iter().any(|m| m.id == id && !m.is_learner);
             return if is_voter { Ok(()) } else { Err(failure) };
         }
         let status: pb::StatusResponse =
-            change(s, "Maintenance/Status", pb::StatusRequest {}).await?;
+            change(ctx, "Maintenance/Status", pb::StatusRequest {}).await?;
         committed = status.raft_index;
         sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Removes the member `id`. If it leads, first transfers the leadership to `successor`, or else to another voter.
-async fn remove(s: &Connected, id: u64, successor: u64) -> Outcome {
-    let members = list(s).await?;
+async fn remove(ctx: &Connected, id: u64, successor: u64) -> Outcome {
+    let members = list(ctx).await?;
     let other_voters = members
         .iter()
         .filter(|member| member.id != id && !member.is_learner);
     let transferee = other_voters.max_by_key(|member| member.id == successor);
     if let Some(old) = members.iter().find(|member| member.id == id)
-        && let Some(status) = status_of(s, old).await
+        && let Some(status) = status_of(ctx, old).await
         && status.leader == id
         && let Some(transferee) = transferee
     {
@@ -206,20 +210,20 @@ async fn remove(s: &Connected, id: u64, successor: u64) -> Outcome {
             target_id: transferee.id,
         };
         let moved: Result<pb::MoveLeaderResponse, _> =
-            call_member(s, old, "Maintenance/MoveLeader", request).await;
+            call_member(ctx, old, "Maintenance/MoveLeader", request).await;
         moved.map_err(to_failure)?;
     }
     let _: pb::MemberRemoveResponse =
-        change(s, "Cluster/MemberRemove", pb::MemberRemoveRequest { id }).await?;
+        change(ctx, "Cluster/MemberRemove", pb::MemberRemoveRequest { id }).await?;
     Ok(())
 }
 
-async fn list(s: &Connected) -> Outcome<Vec<pb::Member>> {
-    Ok(member_list(s, true).await?.members)
+async fn list(ctx: &Connected) -> Outcome<Vec<pb::Member>> {
+    Ok(member_list(ctx, true).await?.members)
 }
 
 /// Calls a method, and retries it for [`RETRY_TIMEOUT`] while the cluster refuses it for a transient reason.
-async fn change<Q, A>(s: &Connected, method: &str, request: Q) -> Outcome<A>
+async fn change<Q, A>(ctx: &Connected, method: &str, request: Q) -> Outcome<A>
 where
     Q: Message + Clone + 'static,
     A: Message + Default + 'static,
@@ -227,9 +231,9 @@ where
     let deadline = Instant::now() + RETRY_TIMEOUT;
     let is_transient = |error: &CallError| TRANSIENT_REFUSALS.iter().any(|text| error.is(text));
     loop {
-        let result = s
+        let result = ctx
             .client
-            .call(method, &request, s.deadline(), RetryPolicy::NonRepeatable)
+            .call(method, &request, ctx.deadline(), RetryPolicy::NonRepeatable)
             .await;
         match result {
             Err(error) if is_transient(&error) && Instant::now() < deadline => {
@@ -241,12 +245,12 @@ where
 }
 
 /// Returns the status of a member, if it is that member which responds at its client URLs.
-async fn status_of(s: &Connected, member: &pb::Member) -> Option<pb::StatusResponse> {
+async fn status_of(ctx: &Connected, member: &pb::Member) -> Option<pb::StatusResponse> {
     if member.client_ur_ls.is_empty() {
         return None;
     }
     let status: pb::StatusResponse =
-        call_member(s, member, "Maintenance/Status", pb::StatusRequest {})
+        call_member(ctx, member, "Maintenance/Status", pb::StatusRequest {})
             .await
             .ok()?;
     (status.header?.member_id == member.id).then_some(status)
@@ -254,7 +258,7 @@ async fn status_of(s: &Connected, member: &pb::Member) -> Option<pb::StatusRespo
 
 /// Calls a method at the first client URL of `member`.
 async fn call_member<Q, A>(
-    s: &Connected,
+    ctx: &Connected,
     member: &pb::Member,
     method: &str,
     request: Q,
@@ -264,8 +268,8 @@ where
     A: Message + Default + 'static,
 {
     let url = member.client_ur_ls.first().map_or("", String::as_str);
-    let client = client_for_endpoint(&s.settings, url).await?;
+    let client = client_for_endpoint(&ctx.settings, url).await?;
     client
-        .call(method, &request, s.deadline(), RetryPolicy::NonRepeatable)
+        .call(method, &request, ctx.deadline(), RetryPolicy::NonRepeatable)
         .await
 }

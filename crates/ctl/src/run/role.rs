@@ -28,14 +28,14 @@ fn check_one_name(invocation: &Invocation, what: &str) -> Outcome {
 
 pub(super) async fn add(invocation: Invocation) -> Outcome {
     check_one_name(&invocation, "add")?;
-    let s = invocation.connect().await?;
-    let request = AuthRoleAddRequest { name: s.text(0) };
-    let answer: AuthRoleAddResponse = s
+    let ctx = invocation.connect().await?;
+    let request = AuthRoleAddRequest { name: ctx.text(0) };
+    let answer: AuthRoleAddResponse = ctx
         .call("Auth/RoleAdd", request, None, RetryPolicy::NonRepeatable)
         .await?;
-    let line = format!("Role {} created", s.text(0));
+    let line = format!("Role {} created", ctx.text(0));
     print(
-        &s.printer
+        &ctx.printer
             .line(&answer, answer.header.as_ref(), line.as_bytes())?,
     );
     Ok(())
@@ -43,14 +43,14 @@ pub(super) async fn add(invocation: Invocation) -> Outcome {
 
 pub(super) async fn delete(invocation: Invocation) -> Outcome {
     check_one_name(&invocation, "delete")?;
-    let s = invocation.connect().await?;
-    let request = AuthRoleDeleteRequest { role: s.text(0) };
-    let answer: AuthRoleDeleteResponse = s
+    let ctx = invocation.connect().await?;
+    let request = AuthRoleDeleteRequest { role: ctx.text(0) };
+    let answer: AuthRoleDeleteResponse = ctx
         .call("Auth/RoleDelete", request, None, RetryPolicy::NonRepeatable)
         .await?;
-    let line = format!("Role {} deleted", s.text(0));
+    let line = format!("Role {} deleted", ctx.text(0));
     print(
-        &s.printer
+        &ctx.printer
             .line(&answer, answer.header.as_ref(), line.as_bytes())?,
     );
     Ok(())
@@ -58,12 +58,12 @@ pub(super) async fn delete(invocation: Invocation) -> Outcome {
 
 pub(super) async fn get(invocation: Invocation) -> Outcome {
     check_one_name(&invocation, "get")?;
-    let s = invocation.connect().await?;
-    let request = AuthRoleGetRequest { role: s.text(0) };
-    let answer: AuthRoleGetResponse = s
+    let ctx = invocation.connect().await?;
+    let request = AuthRoleGetRequest { role: ctx.text(0) };
+    let answer: AuthRoleGetResponse = ctx
         .call("Auth/RoleGet", request, None, RetryPolicy::Repeatable)
         .await?;
-    print(&s.printer.role_get(&s.args[0], &answer)?);
+    print(&ctx.printer.role_get(&ctx.args[0], &answer)?);
     Ok(())
 }
 
@@ -71,8 +71,8 @@ pub(super) async fn list(invocation: Invocation) -> Outcome {
     if !invocation.args.is_empty() {
         return Err(Failure::bad_args("role list command requires no arguments"));
     }
-    let s = invocation.connect().await?;
-    let answer = s
+    let ctx = invocation.connect().await?;
+    let answer = ctx
         .call(
             "Auth/RoleList",
             AuthRoleListRequest {},
@@ -80,7 +80,7 @@ pub(super) async fn list(invocation: Invocation) -> Outcome {
             RetryPolicy::Repeatable,
         )
         .await?;
-    print(&s.printer.role_list(&answer)?);
+    print(&ctx.printer.role_list(&answer)?);
     Ok(())
 }
 
@@ -103,17 +103,17 @@ pub(super) async fn grant_permission(invocation: Invocation) -> Outcome {
         }
     };
     let (key, range_end) = permission_range(&invocation.flags, keys)?;
-    let s = invocation.connect().await?;
+    let ctx = invocation.connect().await?;
     let permission = Permission {
         perm_type: perm_type.into(),
         key: key.into(),
         range_end: range_end.into(),
     };
     let request = AuthRoleGrantPermissionRequest {
-        name: s.text(0),
+        name: ctx.text(0),
         perm: Some(permission),
     };
-    let answer: AuthRoleGrantPermissionResponse = s
+    let answer: AuthRoleGrantPermissionResponse = ctx
         .call(
             "Auth/RoleGrantPermission",
             request,
@@ -121,9 +121,9 @@ pub(super) async fn grant_permission(invocation: Invocation) -> Outcome {
             RetryPolicy::NonRepeatable,
         )
         .await?;
-    let line = format!("Role {} updated", s.text(0));
+    let line = format!("Role {} updated", ctx.text(0));
     print(
-        &s.printer
+        &ctx.printer
             .line(&answer, answer.header.as_ref(), line.as_bytes())?,
     );
     Ok(())
@@ -142,14 +142,14 @@ pub(super) async fn revoke_permission(invocation: Invocation) -> Outcome {
         return Err(Failure::bad_args(text));
     }
     let (key, range_end) = permission_range(&invocation.flags, &invocation.args[1..])?;
-    let s = invocation.connect().await?;
-    let line = revoked_line(&s.args[0], &s.args[1], &range_end);
+    let ctx = invocation.connect().await?;
+    let line = revoked_line(&ctx.args[0], &ctx.args[1], &range_end);
     let request = AuthRoleRevokePermissionRequest {
-        role: s.text(0),
+        role: ctx.text(0),
         key: key.into(),
         range_end: range_end.into(),
     };
-    let answer: AuthRoleRevokePermissionResponse = s
+    let answer: AuthRoleRevokePermissionResponse = ctx
         .call(
             "Auth/RoleRevokePermission",
             request,
@@ -157,7 +157,7 @@ pub(super) async fn revoke_permission(invocation: Invocation) -> Outcome {
             RetryPolicy::NonRepeatable,
         )
         .await?;
-    print(&s.printer.line(&answer, answer.header.as_ref(), &line)?);
+    print(&ctx.printer.line(&answer, answer.header.as_ref(), &line)?);
     Ok(())
 }
 

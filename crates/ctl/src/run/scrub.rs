@@ -16,11 +16,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Runs `scrub`. Fails at the end if any member found damage or could not be scrubbed.
 pub(super) async fn scrub(invocation: Invocation) -> Outcome {
-    let s = invocation.connect().await?;
+    let ctx = invocation.connect().await?;
     let mut has_failed = false;
-    for endpoint in endpoints(&s).await? {
+    for endpoint in endpoints(&ctx).await? {
         let name = escape_line(&endpoint);
-        let result = scrub_member(&s, &endpoint).await;
+        let result = scrub_member(&ctx, &endpoint).await;
         show_progress("");
         match result {
             Ok(None) => print(
@@ -50,17 +50,17 @@ pub(super) async fn scrub(invocation: Invocation) -> Outcome {
 }
 
 /// Begins a round, unless one runs, and waits for its end. Returns `None` if the member has no scrubber.
-async fn scrub_member(s: &Connected, endpoint: &str) -> Result<Option<ScrubStatus>, String> {
+async fn scrub_member(ctx: &Connected, endpoint: &str) -> Result<Option<ScrubStatus>, String> {
     let failed = |error: CallError| error.to_string();
-    let client = client_for_endpoint(&s.settings, endpoint)
+    let client = client_for_endpoint(&ctx.settings, endpoint)
         .await
         .map_err(failed)?;
-    let Some(first) = ask(s, &client, true).await.map_err(failed)? else {
+    let Some(first) = ask(ctx, &client, true).await.map_err(failed)? else {
         return Ok(None);
     };
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let status = ask(s, &client, false)
+        let status = ask(ctx, &client, false)
             .await
             .map_err(failed)?
             .unwrap_or_default();
@@ -82,7 +82,7 @@ async fn scrub_member(s: &Connected, endpoint: &str) -> Result<Option<ScrubStatu
 
 /// Returns the state of a member's scrubber, or `None` if it has none. If `begins`, also asks it to begin a round.
 async fn ask(
-    s: &Connected,
+    ctx: &Connected,
     client: &Client,
     begins: bool,
 ) -> Result<Option<ScrubStatus>, CallError> {
@@ -92,7 +92,7 @@ async fn ask(
     let call = client.call(
         "Maintenance/Status",
         &request,
-        s.deadline(),
+        ctx.deadline(),
         RetryPolicy::Repeatable,
     );
     call.await.map(|response: ScrubResponse| response.status)

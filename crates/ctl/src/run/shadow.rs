@@ -29,9 +29,9 @@ const RESTART_POLL: Duration = Duration::from_millis(50);
 const REFUSALS: [i32; 4] = [3, 7, 9, 16];
 
 pub(super) async fn status(invocation: Invocation) -> Outcome {
-    let s = connect(invocation).await?;
-    let status = ask_status(&s, s.deadline()).await.map_err(failure)?;
-    print_either(&s, &status, || describe(&status));
+    let ctx = connect(invocation).await?;
+    let status = ask_status(&ctx, ctx.deadline()).await.map_err(failure)?;
+    print_either(&ctx, &status, || describe(&status));
     match status.state == "following" {
         true => Ok(()),
         false => Err(Failure::error("the shadow is not following its source")),
@@ -40,23 +40,23 @@ pub(super) async fn status(invocation: Invocation) -> Outcome {
 
 /// Runs `shadow promote`, and waits until the member has restarted as an ordinary one.
 pub(super) async fn promote(invocation: Invocation) -> Outcome {
-    let s = connect(invocation).await?;
+    let ctx = connect(invocation).await?;
     // This call reports an unreachable member after the normal timeout, not `PROMOTE_TIMEOUT`.
-    let status = ask_status(&s, s.deadline()).await.map_err(failure)?;
-    let deadline = match s.flags.is_given("command-timeout") {
-        true => s.deadline(),
+    let status = ask_status(&ctx, ctx.deadline()).await.map_err(failure)?;
+    let deadline = match ctx.flags.is_given("command-timeout") {
+        true => ctx.deadline(),
         false => Instant::now().checked_add(PROMOTE_TIMEOUT),
     };
     let request = ShadowPromoteRequest {
-        force: s.flags.bool("force"),
+        force: ctx.flags.bool("force"),
     };
     let path = format!("{OPERATOR_PATH}ShadowPromote");
-    let call = s
+    let call = ctx
         .client
         .call(&path, &request, deadline, RetryPolicy::NonRepeatable);
     let promoted: ShadowPromoteResponse = call.await.map_err(failure)?;
-    wait_for_restart(&s, deadline).await?;
-    print_either(&s, promoted, || describe_promotion(promoted));
+    wait_for_restart(&ctx, deadline).await?;
+    print_either(&ctx, promoted, || describe_promotion(promoted));
     if request.force && status.lacks_passwords {
         print_error(&format!("Warning: {SHADOW_LACKS_PASSWORDS}"));
     }
@@ -72,10 +72,13 @@ async fn connect(invocation: Invocation) -> Outcome<Connected> {
     invocation.connect().await
 }
 
-async fn ask_status(s: &Connected, deadline: Deadline) -> Result<ShadowStatusResponse, CallError> {
+async fn ask_status(
+    ctx: &Connected,
+    deadline: Deadline,
+) -> Result<ShadowStatusResponse, CallError> {
     let path = format!("{OPERATOR_PATH}ShadowStatus");
     let request = ShadowStatusRequest {};
-    s.client
+    ctx.client
         .call(&path, &request, deadline, RetryPolicy::NonRepeatable)
         .await
 }
@@ -91,9 +94,9 @@ fn failure(error: CallError) -> Failure {
 }
 
 /// Waits until the promoted member serves as an ordinary one.
-async fn wait_for_restart(s: &Connected, deadline: Deadline) -> Outcome {
+async fn wait_for_restart(ctx: &Connected, deadline: Deadline) -> Outcome {
     while deadline.is_none_or(|deadline| Instant::now() < deadline) {
-        match ask_status(s, deadline).await {
+        match ask_status(ctx, deadline).await {
             // An ordinary member refuses this method. It may also refuse the caller, since it now has the source's users.
             Err(CallError::Status(status)) if REFUSALS.contains(&i32::from(status.code())) => {
                 return Ok(());

@@ -42,9 +42,9 @@ pub(super) async fn txn(invocation: Invocation) -> Outcome {
     if !invocation.args.is_empty() {
         return Err(Failure::bad_args("txn command does not accept argument"));
     }
-    let s = invocation.connect().await?;
+    let ctx = invocation.connect().await?;
     let mut reader = Reader::new(input::lines(io::stdin()));
-    reader.has_prompts = s.flags.bool("interactive");
+    reader.has_prompts = ctx.flags.bool("interactive");
     reader.is_typed = io::stdin().is_terminal();
     let request = reader.transaction().await?;
     let retry = if is_read_only(&request) {
@@ -53,13 +53,13 @@ pub(super) async fn txn(invocation: Invocation) -> Outcome {
         RetryPolicy::NonRepeatable
     };
     let has_only_failure = request.success.is_empty() && !request.failure.is_empty();
-    let answer: TxnResponse = s.call("KV/Txn", request, None, retry).await?;
+    let answer: TxnResponse = ctx.call("KV/Txn", request, None, retry).await?;
     if answer.succeeded && has_only_failure {
         print_error(
             "Warning: no request ran: requests after two empty lines run only if a comparison fails",
         );
     }
-    print(&s.printer.txn(&answer)?);
+    print(&ctx.printer.txn(&answer)?);
     Ok(())
 }
 

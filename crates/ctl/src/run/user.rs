@@ -41,19 +41,19 @@ pub(super) async fn add(invocation: Invocation) -> Outcome {
             (argument, password)
         }
     };
-    let s = invocation.connect().await?;
+    let ctx = invocation.connect().await?;
     let request = AuthUserAddRequest {
         name: name.clone(),
         password,
         options: Some(UserAddOptions { no_password }),
         hashed_password: String::new(),
     };
-    let answer: AuthUserAddResponse = s
+    let answer: AuthUserAddResponse = ctx
         .call("Auth/UserAdd", request, None, RetryPolicy::NonRepeatable)
         .await?;
     let line = format!("User {name} created");
     print(
-        &s.printer
+        &ctx.printer
             .line(&answer, answer.header.as_ref(), line.as_bytes())?,
     );
     Ok(())
@@ -91,14 +91,14 @@ pub(super) async fn delete(invocation: Invocation) -> Outcome {
         1,
         "user delete command requires user name as its argument",
     )?;
-    let s = invocation.connect().await?;
-    let request = AuthUserDeleteRequest { name: s.text(0) };
-    let answer: AuthUserDeleteResponse = s
+    let ctx = invocation.connect().await?;
+    let request = AuthUserDeleteRequest { name: ctx.text(0) };
+    let answer: AuthUserDeleteResponse = ctx
         .call("Auth/UserDelete", request, None, RetryPolicy::NonRepeatable)
         .await?;
-    let line = format!("User {} deleted", s.text(0));
+    let line = format!("User {} deleted", ctx.text(0));
     print(
-        &s.printer
+        &ctx.printer
             .line(&answer, answer.header.as_ref(), line.as_bytes())?,
     );
     Ok(())
@@ -110,31 +110,31 @@ pub(super) async fn get(invocation: Invocation) -> Outcome {
         1,
         "user get command requires user name as its argument",
     )?;
-    let s = invocation.connect().await?;
-    let request = AuthUserGetRequest { name: s.text(0) };
-    let answer: AuthUserGetResponse = s
+    let ctx = invocation.connect().await?;
+    let request = AuthUserGetRequest { name: ctx.text(0) };
+    let answer: AuthUserGetResponse = ctx
         .call("Auth/UserGet", request, None, RetryPolicy::Repeatable)
         .await?;
-    if !s.flags.bool("detail") {
-        print(&s.printer.user_get(&s.args[0], &answer)?);
+    if !ctx.flags.bool("detail") {
+        print(&ctx.printer.user_get(&ctx.args[0], &answer)?);
         return Ok(());
     }
-    print(format!("User: {}\n", escape_name_text(&s.text(0))).as_bytes());
+    print(format!("User: {}\n", escape_name_text(&ctx.text(0))).as_bytes());
     for role in answer.roles {
         print(b"\n");
         let request = AuthRoleGetRequest { role: role.clone() };
-        let answer: AuthRoleGetResponse = s
+        let answer: AuthRoleGetResponse = ctx
             .call("Auth/RoleGet", request, None, RetryPolicy::Repeatable)
             .await?;
-        print(&s.printer.role_get(role.as_bytes(), &answer)?);
+        print(&ctx.printer.role_get(role.as_bytes(), &answer)?);
     }
     Ok(())
 }
 
 pub(super) async fn list(invocation: Invocation) -> Outcome {
     check_arg_count(&invocation, 0, "user list command requires no arguments")?;
-    let s = invocation.connect().await?;
-    let answer = s
+    let ctx = invocation.connect().await?;
+    let answer = ctx
         .call(
             "Auth/UserList",
             AuthUserListRequest {},
@@ -142,7 +142,7 @@ pub(super) async fn list(invocation: Invocation) -> Outcome {
             RetryPolicy::Repeatable,
         )
         .await?;
-    print(&s.printer.user_list(&answer)?);
+    print(&ctx.printer.user_list(&answer)?);
     Ok(())
 }
 
@@ -154,13 +154,13 @@ pub(super) async fn passwd(invocation: Invocation) -> Outcome {
     )?;
     let name = String::from_utf8_lossy(&invocation.args[0]).into_owned();
     let password = new_password(&invocation, &name)?;
-    let s = invocation.connect().await?;
+    let ctx = invocation.connect().await?;
     let request = AuthUserChangePasswordRequest {
         name,
         password,
         hashed_password: String::new(),
     };
-    let answer: AuthUserChangePasswordResponse = s
+    let answer: AuthUserChangePasswordResponse = ctx
         .call(
             "Auth/UserChangePassword",
             request,
@@ -169,7 +169,7 @@ pub(super) async fn passwd(invocation: Invocation) -> Outcome {
         )
         .await?;
     print(
-        &s.printer
+        &ctx.printer
             .line(&answer, answer.header.as_ref(), b"Password updated")?,
     );
     Ok(())
@@ -181,12 +181,12 @@ pub(super) async fn grant_role(invocation: Invocation) -> Outcome {
         2,
         "user grant command requires user name and role name as its argument",
     )?;
-    let s = invocation.connect().await?;
-    let user = s.text(0);
-    let role = s.text(1);
+    let ctx = invocation.connect().await?;
+    let user = ctx.text(0);
+    let role = ctx.text(1);
     let line = format!("Role {role} is granted to user {user}");
     let request = AuthUserGrantRoleRequest { user, role };
-    let answer: AuthUserGrantRoleResponse = s
+    let answer: AuthUserGrantRoleResponse = ctx
         .call(
             "Auth/UserGrantRole",
             request,
@@ -195,7 +195,7 @@ pub(super) async fn grant_role(invocation: Invocation) -> Outcome {
         )
         .await?;
     print(
-        &s.printer
+        &ctx.printer
             .line(&answer, answer.header.as_ref(), line.as_bytes())?,
     );
     Ok(())
@@ -207,12 +207,12 @@ pub(super) async fn revoke_role(invocation: Invocation) -> Outcome {
         2,
         "user revoke-role requires user name and role name as its argument",
     )?;
-    let s = invocation.connect().await?;
-    let name = s.text(0);
-    let role = s.text(1);
+    let ctx = invocation.connect().await?;
+    let name = ctx.text(0);
+    let role = ctx.text(1);
     let line = format!("Role {role} is revoked from user {name}");
     let request = AuthUserRevokeRoleRequest { name, role };
-    let answer: AuthUserRevokeRoleResponse = s
+    let answer: AuthUserRevokeRoleResponse = ctx
         .call(
             "Auth/UserRevokeRole",
             request,
@@ -221,7 +221,7 @@ pub(super) async fn revoke_role(invocation: Invocation) -> Outcome {
         )
         .await?;
     print(
-        &s.printer
+        &ctx.printer
             .line(&answer, answer.header.as_ref(), line.as_bytes())?,
     );
     Ok(())

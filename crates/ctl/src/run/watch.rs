@@ -31,17 +31,17 @@ const FUTURE: &str = "etcdserver: mvcc: required revision is a future revision";
 pub(super) async fn watch(invocation: Invocation) -> Outcome {
     let environment = Environment::read()?;
     if invocation.flags.bool("interactive") {
-        let s = invocation.connect().await?;
-        return interactive(&s, &environment).await;
+        let ctx = invocation.connect().await?;
+        return interactive(&ctx, &environment).await;
     }
     let raw: Vec<Vec<u8>> = std::env::args_os()
         .map(std::ffi::OsString::into_vec)
         .collect();
     let (keys, exec) =
         arguments(&raw, &invocation.args, &environment).map_err(Failure::bad_args)?;
-    let s = invocation.connect().await?;
-    let params = parse_watch(&s.flags, &keys, exec).map_err(Failure::bad_args)?;
-    let mut watches = Watches::new(&s);
+    let ctx = invocation.connect().await?;
+    let params = parse_watch(&ctx.flags, &keys, exec).map_err(Failure::bad_args)?;
+    let mut watches = Watches::new(&ctx);
     watches.add(params).await?;
     while !watches.params.is_empty() {
         watches.step().await?;
@@ -53,9 +53,9 @@ pub(super) async fn watch(invocation: Invocation) -> Outcome {
 }
 
 /// Reads watches line by line, and runs all of them on one stream.
-async fn interactive(s: &Connected, environment: &Environment) -> Outcome {
+async fn interactive(ctx: &Connected, environment: &Environment) -> Outcome {
     let mut lines = input::lines(std::io::stdin());
-    let mut watches = Watches::new(s);
+    let mut watches = Watches::new(ctx);
     loop {
         let line = tokio::select! {
             line = lines.recv() => line,
@@ -95,7 +95,7 @@ async fn interactive(s: &Connected, environment: &Environment) -> Outcome {
 
 /// Watches on one stream. If the stream breaks, it is opened again, and the watches continue at the next revision.
 struct Watches<'a> {
-    s: &'a Connected,
+    ctx: &'a Connected,
     stream: Option<(mpsc::Sender<WatchRequest>, Streaming<WatchResponse>)>,
     /// Watches by ID; the client chooses the IDs.
     params: BTreeMap<i64, WatchParams>,
@@ -106,9 +106,9 @@ struct Watches<'a> {
 }
 
 impl<'a> Watches<'a> {
-    fn new(s: &'a Connected) -> Watches<'a> {
+    fn new(ctx: &'a Connected) -> Watches<'a> {
         Watches {
-            s,
+            ctx,
             stream: None,
             params: BTreeMap::new(),
             unconfirmed: VecDeque::new(),
@@ -165,7 +165,7 @@ impl<'a> Watches<'a> {
                     .try_send(request)
                     .expect("the queue has room for every watch");
             }
-            match self.s.client.stream("Watch/Watch", requests, true).await {
+            match self.ctx.client.stream("Watch/Watch", requests, true).await {
                 Ok(answers) => self.stream = Some((sender, answers)),
                 Err(error) => self.handle_broken_stream(error).await?,
             }
@@ -183,7 +183,7 @@ impl<'a> Watches<'a> {
             return Ok(());
         };
         match answers.message().await {
-            Ok(Some(answer)) if self.s.client.is_stale_token(&answer.cancel_reason) => {
+            Ok(Some(answer)) if self.ctx.client.is_stale_token(&answer.cancel_reason) => {
                 let status = Status::unauthenticated(answer.cancel_reason);
                 self.handle_broken_stream(CallError::Status(status)).await
             }
@@ -197,7 +197,7 @@ impl<'a> Watches<'a> {
     /// watches.
     async fn handle_broken_stream(&mut self, error: CallError) -> Outcome {
         self.stream = None;
-        let Err(refusal) = retry::recover(&self.s.client, error).await else {
+        let Err(refusal) = retry::recover(&self.ctx.client, error).await else {
             return Ok(());
         };
         let text = refusal.to_string();
@@ -281,7 +281,7 @@ impl<'a> Watches<'a> {
         if events.is_empty() && !output.canceled && revision != 0 {
             print_or_end(format!("progress notify: {revision}\n").as_bytes())?;
         }
-        print_or_end(&self.s.printer.watch(output)?)?;
+        print_or_end(&self.ctx.printer.watch(output)?)?;
         if exec.is_empty() {
             return Ok(());
         }

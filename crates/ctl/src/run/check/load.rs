@@ -48,15 +48,15 @@ pub(super) enum Limit {
 impl Load {
     /// Sends the puts and returns their statistics. After a signal, it sends no more but waits for those in flight, so
     /// that none arrives after the keys are deleted.
-    pub(super) async fn run(self, s: &Connected, interrupt: &mut Interrupt) -> Outcome<Report> {
+    pub(super) async fn run(self, ctx: &Connected, interrupt: &mut Interrupt) -> Outcome<Report> {
         let clients = tokio::select! {
-            clients = self.clients(s) => clients?,
+            clients = self.clients(ctx) => clients?,
             () = interrupt.wait() => Vec::new(),
         };
         let begun = Instant::now();
         let run = Rc::new(Run {
             load: self,
-            prefix: s.flags.bytes("prefix"),
+            prefix: ctx.flags.bytes("prefix"),
             value: vec![0; self.value_bytes].into(),
             random: RandomState::new(),
             begun,
@@ -89,7 +89,7 @@ impl Load {
 
     /// Raises the limit of open files, and creates the clients. They begin with different endpoints, so that all
     /// members get load.
-    async fn clients(self, s: &Connected) -> Outcome<Vec<Client>> {
+    async fn clients(self, ctx: &Connected) -> Outcome<Vec<Client>> {
         // The usual soft limit of 1,024 files is too low for the largest load. If it cannot be raised, puts fail and are reported.
         let files = getrlimit(Resource::Nofile);
         let _ = setrlimit(
@@ -101,7 +101,7 @@ impl Load {
         );
         let mut clients = Vec::new();
         for number in 0..self.clients {
-            let client = Client::new(s.settings.clone()).await;
+            let client = Client::new(ctx.settings.clone()).await;
             let client = client
                 .map_err(|error| Failure::new(exit_status::BAD_CONNECTION, error.to_string()))?;
             client.prefer_endpoint(number);

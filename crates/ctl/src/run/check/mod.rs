@@ -63,8 +63,8 @@ impl Size {
 /// Runs `check perf`: puts keys at a fixed rate for a minute, deletes them, and judges the rate and the latencies.
 pub(super) async fn perf(invocation: Invocation) -> Outcome {
     let size = Size::of(&invocation)?;
-    let s = invocation.connect().await?;
-    check_prefix_is_unused(&s, "'").await?;
+    let ctx = invocation.connect().await?;
+    check_prefix_is_unused(&ctx, "'").await?;
     let limit = Limit::Rate {
         per_second: size.puts_per_second,
         duration: PERF_DURATION,
@@ -75,15 +75,15 @@ pub(super) async fn perf(invocation: Invocation) -> Outcome {
         value_bytes: 1024,
         limit,
     };
-    let report = load.run(&s, &mut Interrupt::new()?).await?;
-    match delete_keys(&s).await {
-        Ok(revision) => compact(&s, revision).await?,
+    let report = load.run(&ctx, &mut Interrupt::new()?).await?;
+    match delete_keys(&ctx).await {
+        Ok(revision) => compact(&ctx, revision).await?,
         Err(failure) => line(&format!(
             "FAIL: Cleanup failed during key deletion: ERROR({})",
             failure.message.unwrap_or_default()
         )),
     }
-    defragment(&s).await?;
+    defragment(&ctx).await?;
     let (lines, has_passed) = perf_verdict(&report, size.puts_per_second);
     conclude(&lines, has_passed)
 }
@@ -92,9 +92,9 @@ pub(super) async fn perf(invocation: Invocation) -> Outcome {
 /// endpoint grew with the puts.
 pub(super) async fn datascale(invocation: Invocation) -> Outcome {
     let size = Size::of(&invocation)?;
-    let s = invocation.connect().await?;
-    check_prefix_is_unused(&s, "").await?;
-    let before = memory_bytes(&s, "before").await?;
+    let ctx = invocation.connect().await?;
+    check_prefix_is_unused(&ctx, "").await?;
+    let before = memory_bytes(&ctx, "before").await?;
     let mut interrupt = Interrupt::new()?;
     line(&format!(
         "Start data scale check for work load [{} key-value pairs, 1024 bytes per key-value, {} concurrent clients].",
@@ -106,12 +106,12 @@ pub(super) async fn datascale(invocation: Invocation) -> Outcome {
         value_bytes: 512,
         limit: Limit::Count(size.keys),
     };
-    let report = load.run(&s, &mut interrupt).await?;
+    let report = load.run(&ctx, &mut interrupt).await?;
     // Differs from etcd: the keys are also deleted if the metric is missing or the check is interrupted.
-    let after = memory_bytes(&s, "after").await;
-    let revision = delete_keys(&s).await?;
-    compact(&s, revision).await?;
-    defragment(&s).await?;
+    let after = memory_bytes(&ctx, "after").await;
+    let revision = delete_keys(&ctx).await?;
+    compact(&ctx, revision).await?;
+    defragment(&ctx).await?;
     let megabytes = (after? - before) / f64::from(1 << 20);
     if report.is_interrupted {
         return Err(Failure::new(
@@ -192,8 +192,8 @@ fn conclude(lines: &[String], has_passed: bool) -> Outcome {
 
 /// Fails if there are keys under `--prefix`, which the check would delete. `mark` is the quotation mark, if any, around
 /// the command that the message suggests, as in etcd.
-async fn check_prefix_is_unused(s: &Connected, mark: &str) -> Outcome {
-    let prefix = s.flags.bytes("prefix");
+async fn check_prefix_is_unused(ctx: &Connected, mark: &str) -> Outcome {
+    let prefix = ctx.flags.bytes("prefix");
     let (key, range_end) = prefix_range(&prefix);
     let request = RangeRequest {
         key,
@@ -202,7 +202,7 @@ async fn check_prefix_is_unused(s: &Connected, mark: &str) -> Outcome {
         keys_only: true,
         ..RangeRequest::default()
     };
-    let found: RangeResponse = s
+    let found: RangeResponse = ctx
         .call("KV/Range", request, deadline(), RetryPolicy::Repeatable)
         .await?;
     if found.kvs.is_empty() {
@@ -210,7 +210,7 @@ async fn check_prefix_is_unused(s: &Connected, mark: &str) -> Outcome {
     }
     // Differs from etcd, whose command deletes other keys if the shell splits or expands the prefix.
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/_.:-".contains(c);
-    let text = s.flags.string("prefix");
+    let text = ctx.flags.string("prefix");
     let needs_quoting = text.is_empty() || text.starts_with('-') || !text.chars().all(is_plain);
     let word = if needs_quoting {
         format!("-- {}", quote_word(&text))
@@ -225,8 +225,8 @@ async fn check_prefix_is_unused(s: &Connected, mark: &str) -> Outcome {
 
 /// Returns the resident memory of the first endpoint, or prints why it cannot be read and fails. `when` is "before" or
 /// "after", for that message.
-async fn memory_bytes(s: &Connected, when: &str) -> Outcome<f64> {
-    let metrics = fetch_metrics(&s.settings, &s.settings.endpoints[0], REQUEST_TIMEOUT).await;
+async fn memory_bytes(ctx: &Connected, when: &str) -> Outcome<f64> {
+    let metrics = fetch_metrics(&ctx.settings, &ctx.settings.endpoints[0], REQUEST_TIMEOUT).await;
     let reason = match metrics.map(|metrics| metrics.value(MEMORY_METRIC)) {
         Ok(Some(bytes)) => return Ok(bytes),
         Ok(None) => format!("could not find: {MEMORY_METRIC}"),
@@ -239,14 +239,14 @@ async fn memory_bytes(s: &Connected, when: &str) -> Outcome<f64> {
 }
 
 /// Deletes the keys of the check, and returns the revision after that.
-async fn delete_keys(s: &Connected) -> Outcome<i64> {
-    let (key, range_end) = prefix_range(&s.flags.bytes("prefix"));
+async fn delete_keys(ctx: &Connected) -> Outcome<i64> {
+    let (key, range_end) = prefix_range(&ctx.flags.bytes("prefix"));
     let request = DeleteRangeRequest {
         key,
         range_end,
         prev_kv: false,
     };
-    let deleted: DeleteRangeResponse = s
+    let deleted: DeleteRangeResponse = ctx
         .call(
             "KV/DeleteRange",
             request,
@@ -258,14 +258,14 @@ async fn delete_keys(s: &Connected) -> Outcome<i64> {
 }
 
 /// Compacts the history up to `revision` if `--auto-compact` is set.
-async fn compact(s: &Connected, revision: i64) -> Outcome {
-    if s.flags.bool("auto-compact") {
+async fn compact(ctx: &Connected, revision: i64) -> Outcome {
+    if ctx.flags.bool("auto-compact") {
         line(&format!("Compacting with revision {revision}"));
         let request = CompactionRequest {
             revision,
             physical: true,
         };
-        s.call::<_, CompactionResponse>(
+        ctx.call::<_, CompactionResponse>(
             "KV/Compact",
             request,
             deadline(),
@@ -278,13 +278,13 @@ async fn compact(s: &Connected, revision: i64) -> Outcome {
 }
 
 /// Defragments all endpoints if `--auto-defrag` is set.
-async fn defragment(s: &Connected) -> Outcome {
-    if !s.flags.bool("auto-defrag") {
+async fn defragment(ctx: &Connected) -> Outcome {
+    if !ctx.flags.bool("auto-defrag") {
         return Ok(());
     }
-    for endpoint in &s.settings.endpoints {
+    for endpoint in &ctx.settings.endpoints {
         line(&format!("Defragmenting {endpoint:?}"));
-        let client = client_for_endpoint(&s.settings, endpoint)
+        let client = client_for_endpoint(&ctx.settings, endpoint)
             .await
             .map_err(to_failure)?;
         let call = client.call::<_, DefragmentResponse>(

@@ -40,22 +40,22 @@ struct Console<'a> {
 /// Runs `console`: prints the URL with a new secret, and serves requests until a signal arrives.
 pub(in crate::run) async fn console(invocation: Invocation) -> Outcome {
     let address = loopback_address(&invocation.flags.string("listen"))?;
-    let s = invocation.connect().await?;
+    let ctx = invocation.connect().await?;
     // A cluster that cannot be reached is reported before a URL is printed.
-    member_list(&s, false).await?;
+    member_list(&ctx, false).await?;
     let cannot_listen = |error| Failure::error(format!("cannot listen on {address}: {error}"));
     let listener = TcpListener::bind(address).await.map_err(cannot_listen)?;
     let mut random = [0; 16];
     getrandom::fill(&mut random).map_err(|error| Failure::error(error.to_string()))?;
-    let login = s.flags.string("user");
+    let login = ctx.flags.string("user");
     let console = Console {
-        cluster: Remote::new(&s),
+        cluster: Remote::new(&ctx),
         session: Session {
-            source: s.settings.endpoints.join(", "),
+            source: ctx.settings.endpoints.join(", "),
             user: login.split(':').next().unwrap_or_default().to_owned(),
-            connection_flags: Some(connection_flags(&s.flags, &s.settings)),
+            connection_flags: Some(connection_flags(&ctx.flags, &ctx.settings)),
             has_login: false,
-            allows_edits: s.flags.bool("allow-edits"),
+            allows_edits: ctx.flags.bool("allow-edits"),
             release: env!("CARGO_PKG_VERSION"),
         },
         secret: format!("{:032x}", u128::from_le_bytes(random)),

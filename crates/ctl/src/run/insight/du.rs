@@ -22,12 +22,12 @@ pub(in crate::run) async fn du(invocation: Invocation) -> Outcome {
     if invocation.args.len() > 1 {
         return Err(Failure::bad_args("du takes at most one prefix"));
     }
-    let s = invocation.connect().await?;
-    let limit = limit(&s)?;
-    let prefix = s.args.first().cloned().unwrap_or_default();
-    let cluster = Remote::new(&s);
+    let ctx = invocation.connect().await?;
+    let limit = limit(&ctx)?;
+    let prefix = ctx.args.first().cloned().unwrap_or_default();
+    let cluster = Remote::new(&ctx);
     show_progress("scanning keys");
-    let space_of = async |prefix: &[u8]| match s.flags.bool("scan") {
+    let space_of = async |prefix: &[u8]| match ctx.flags.bool("scan") {
         true => scan_space(&cluster, prefix).await,
         false => space(&cluster, prefix).await,
     };
@@ -43,8 +43,9 @@ pub(in crate::run) async fn du(invocation: Invocation) -> Outcome {
     let rows = space.root.rows();
     let mut json = json!(space);
     json["rows"] = json!(rows);
-    print_either(&s, json, || {
-        to_text(&space, &rows, limit) + &advice(&space, &connection_flags(&s.flags, &s.settings))
+    print_either(&ctx, json, || {
+        to_text(&space, &rows, limit)
+            + &advice(&space, &connection_flags(&ctx.flags, &ctx.settings))
     });
     Ok(())
 }

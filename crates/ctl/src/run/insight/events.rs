@@ -16,10 +16,10 @@ pub(in crate::run) async fn events(invocation: Invocation) -> Outcome {
     if !invocation.args.is_empty() {
         return Err(Failure::bad_args("events takes no arguments"));
     }
-    let s = invocation.connect().await?;
-    let limit = limit(&s)?;
-    let cluster = Remote::new(&s);
-    let since_ms = u64::try_from(s.flags.duration("since").as_millis()).unwrap_or(u64::MAX);
+    let ctx = invocation.connect().await?;
+    let limit = limit(&ctx)?;
+    let cluster = Remote::new(&ctx);
+    let since_ms = u64::try_from(ctx.flags.duration("since").as_millis()).unwrap_or(u64::MAX);
     let request = EventsRequest {
         since_unix_ms: cluster.unix_time_ms().saturating_sub(since_ms),
     };
@@ -28,10 +28,10 @@ pub(in crate::run) async fn events(invocation: Invocation) -> Outcome {
     response.events.drain(..omitted);
     for event in &mut response.events {
         if !event.command.is_empty() {
-            event.command += &connection_flags(&s.flags, &s.settings);
+            event.command += &connection_flags(&ctx.flags, &ctx.settings);
         }
     }
-    print_either(&s, &response, || {
+    print_either(&ctx, &response, || {
         let mut text = if response.events.is_empty() {
             "No events in this period.\n".to_owned()
         } else if omitted > 0 {

@@ -18,10 +18,10 @@ pub(in crate::run) async fn history(invocation: Invocation) -> Outcome {
     if invocation.args.len() != 1 {
         return Err(Failure::bad_args("history requires one key"));
     }
-    let s = invocation.connect().await?;
+    let ctx = invocation.connect().await?;
     // One more version than `--limit` is read, which shows whether there are older ones.
-    let wanted = limit(&s)?.saturating_add(1);
-    let cluster = Remote::new(&s);
+    let wanted = limit(&ctx)?.saturating_add(1);
+    let cluster = Remote::new(&ctx);
     let read = async |key: &[u8], before, limit| {
         let request = HistoryRequest {
             key: escape(key),
@@ -31,8 +31,8 @@ pub(in crate::run) async fn history(invocation: Invocation) -> Outcome {
         };
         query::history(&cluster, &request).await
     };
-    let mut key = &s.args[0];
-    let pasted = from_printed(&s.args[0]);
+    let mut key = &ctx.args[0];
+    let pasted = from_printed(&ctx.args[0]);
     let mut history = read(key, 0, wanted).await?;
     // A key without versions may have been pasted from escaped output.
     if history.versions.is_empty() && pasted != *key {
@@ -48,7 +48,7 @@ pub(in crate::run) async fn history(invocation: Invocation) -> Outcome {
         history.versions.extend(older.versions);
     }
     history.has_more = history.versions.len() == wanted;
-    let versions = describe(key, &history, super::extras(&s), &Limits::NONE);
+    let versions = describe(key, &history, super::extras(&ctx), &Limits::NONE);
     let json = json!({
         "key": escape(key),
         "versions": versions,
@@ -57,7 +57,7 @@ pub(in crate::run) async fn history(invocation: Invocation) -> Outcome {
         "has_deletions": history.has_deletions,
         "compact_revision": history.compact_revision,
     });
-    print_either(&s, json, || {
+    print_either(&ctx, json, || {
         let mut paragraphs = Vec::from_iter(versions.iter().map(version_text));
         paragraphs.extend(footer(&history, &versions));
         paragraphs.join("\n")

@@ -22,18 +22,18 @@ use crate::terminal::print;
 const STALE: &str = "this member has no connection to a leader, so the result may be stale. Run `quoratectl doctor`";
 
 /// Returns `--limit`.
-fn limit(s: &Connected) -> Outcome<usize> {
-    let limit = usize::try_from(s.flags.int("limit"))
+fn limit(ctx: &Connected) -> Outcome<usize> {
+    let limit = usize::try_from(ctx.flags.int("limit"))
         .ok()
         .filter(|limit| *limit > 0);
     limit.ok_or_else(|| Failure::bad_args("--limit must be at least 1"))
 }
 
 /// Returns the parts of values that the flags ask for.
-pub(super) fn extras(s: &Connected) -> quorate_console::Extras {
+pub(super) fn extras(ctx: &Connected) -> quorate_console::Extras {
     quorate_console::Extras {
-        secrets: s.flags.bool("show-secrets"),
-        managed_fields: s.flags.bool("show-managed-fields"),
+        secrets: ctx.flags.bool("show-secrets"),
+        managed_fields: ctx.flags.bool("show-managed-fields"),
     }
 }
 
@@ -44,11 +44,11 @@ fn from_printed(text: &[u8]) -> Vec<u8> {
 
 /// Prints a result as JSON if that is the format, and otherwise its text.
 pub(super) fn print_either(
-    s: &Connected,
+    ctx: &Connected,
     json: impl serde::Serialize,
     text: impl FnOnce() -> String,
 ) {
-    let output = match s.printer.format {
+    let output = match ctx.printer.format {
         Format::Json => format!("{}\n", serde_json::json!(json)),
         _ => text(),
     };

@@ -17,20 +17,20 @@ pub(in crate::run) async fn slow(invocation: Invocation) -> Outcome {
     if !invocation.args.is_empty() {
         return Err(Failure::bad_args("slow takes no arguments"));
     }
-    let s = invocation.connect().await?;
-    let limit = limit(&s)?;
-    let cluster = Remote::new(&s);
+    let ctx = invocation.connect().await?;
+    let limit = limit(&ctx)?;
+    let cluster = Remote::new(&ctx);
     let mut slow = slow_calls(&cluster).await?;
     let now_ms = cluster.unix_time_ms();
     let age_ms = |call: &SlowCall| now_ms.saturating_sub(call.unix_ms);
     let calls = &mut slow.result.calls;
     // The default needs no filter: the members keep nothing older, and their clocks may differ from this one.
-    if s.flags.is_given("since") {
-        let since_ms = s.flags.duration("since").as_millis();
+    if ctx.flags.is_given("since") {
+        let since_ms = ctx.flags.duration("since").as_millis();
         calls.retain(|call| u128::from(age_ms(call)) <= since_ms);
     }
     calls.truncate(limit);
-    print_either(&s, &slow, || {
+    print_either(&ctx, &slow, || {
         let calls = &slow.result.calls;
         let text = if calls.is_empty() {
             format!(

@@ -30,7 +30,7 @@ const UNAVAILABLE: i32 = 14;
 
 /// The cluster of a command.
 pub(in crate::run) struct Remote<'a> {
-    s: &'a Connected,
+    ctx: &'a Connected,
     /// Client of a member with `quorate.Insight`, if the first one that was reached is etcd.
     quorate: RefCell<Option<Rc<Client>>>,
 }
@@ -49,9 +49,9 @@ fn failure(error: CallError) -> Failure {
 }
 
 impl<'a> Remote<'a> {
-    pub(in crate::run) fn new(s: &'a Connected) -> Self {
+    pub(in crate::run) fn new(ctx: &'a Connected) -> Self {
         Self {
-            s,
+            ctx,
             quorate: RefCell::default(),
         }
     }
@@ -62,8 +62,8 @@ impl<'a> Remote<'a> {
         path: &str,
         request: Q,
     ) -> Result<A, Failure> {
-        let deadline = match self.s.flags.is_given("command-timeout") {
-            true => self.s.deadline(),
+        let deadline = match self.ctx.flags.is_given("command-timeout") {
+            true => self.ctx.deadline(),
             false => Instant::now().checked_add(INSIGHT_TIMEOUT),
         };
         let call = async |client: &Client| {
@@ -71,7 +71,7 @@ impl<'a> Remote<'a> {
             response.await.map_err(failure)
         };
         let mut quorate = self.quorate.borrow().clone();
-        let mut result = call(quorate.as_deref().unwrap_or(&self.s.client)).await;
+        let mut result = call(quorate.as_deref().unwrap_or(&self.ctx.client)).await;
         if matches!(&result, Err(error) if error.code == Failure::UNIMPLEMENTED) {
             let Some(client) = self.find_quorate().await else {
                 return result;
@@ -88,9 +88,9 @@ impl<'a> Remote<'a> {
 
     /// Returns a client of another member that has `quorate.Insight`.
     async fn find_quorate(&self) -> Option<Rc<Client>> {
-        let members = member_list(self.s, false).await.ok()?.members;
+        let members = member_list(self.ctx, false).await.ok()?.members;
         let urls = members.iter().flat_map(|member| &member.client_ur_ls);
-        let mut settings = self.s.settings.clone();
+        let mut settings = self.ctx.settings.clone();
         settings.warn = |_| {};
         let probe = async |url: &String| {
             let client = client_for_endpoint(&settings, url).await.ok()?;
@@ -126,9 +126,9 @@ impl Source for Remote<'_> {
         path: &str,
         request: Q,
     ) -> Result<A, Failure> {
-        let s = self.s;
+        let ctx = self.ctx;
         // Waiting for a connection first reports an unreachable cluster after the normal timeout, not `INSIGHT_TIMEOUT`.
-        s.client.endpoint(s.deadline()).await.map_err(failure)?;
+        ctx.client.endpoint(ctx.deadline()).await.map_err(failure)?;
         if path.starts_with(PATH) || path.starts_with(OPERATOR_PATH) {
             return self.call_quorate(path, request).await;
         }
@@ -136,7 +136,7 @@ impl Source for Remote<'_> {
             true => RetryPolicy::NonRepeatable,
             false => RetryPolicy::Repeatable,
         };
-        let response = s.client.call(path, &request, s.deadline(), retry).await;
+        let response = ctx.client.call(path, &request, ctx.deadline(), retry).await;
         response.map_err(failure)
     }
 
@@ -165,7 +165,7 @@ impl Cluster for Remote<'_> {
             request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)),
         });
         let mut stream = self
-            .s
+            .ctx
             .client
             .stream::<_, pb::WatchResponse>("Watch/Watch", receiver, false)
             .await
@@ -212,12 +212,17 @@ impl Cluster for Remote<'_> {
     }
 
     async fn examine(&self, members: Vec<pb::Member>) -> Vec<Examined> {
-        let survey = Survey::new(&self.s.settings, self.s.flags.duration("command-timeout"));
+        let survey = Survey::new(
+            &self.ctx.settings,
+            self.ctx.flags.duration("command-timeout"),
+        );
         survey.examine(members).await
     }
 
     async fn glance(&self) -> Report {
-        Survey::new(&self.s.settings, PROBE_TIMEOUT).glance().await
+        Survey::new(&self.ctx.settings, PROBE_TIMEOUT)
+            .glance()
+            .await
     }
 
     async fn offload<T: Send + 'static>(

@@ -83,10 +83,10 @@ fn decode_hex(digits: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Returns the command that puts the prefix back to a revision. It reaches the same cluster, and has no password.
-pub(super) fn undo_command(s: &Connected, prefix: &[u8], revision: i64) -> String {
+pub(super) fn undo_command(ctx: &Connected, prefix: &[u8], revision: i64) -> String {
     format!(
         "{} --to-revision {revision}{}",
         rollback_command(prefix),
-        connection_flags(&s.flags, &s.settings)
+        connection_flags(&ctx.flags, &ctx.settings)
     )
 }

@@ -58,13 +58,13 @@ impl Changes {
     ///
     /// With `until`, a key is only rolled back if it changed between `old` and `until`, and has not changed since.
     pub(super) async fn between<'a>(
-        s: &Connected,
+        ctx: &Connected,
         old: &mut Pages<'a>,
         mut until: Option<&mut Pages<'a>>,
         now: &mut Pages<'a>,
         report: &mut Report,
     ) -> Outcome<Self> {
-        let lists_all = s.flags.bool("dry-run");
+        let lists_all = ctx.flags.bool("dry-run");
         let mut file = BufWriter::new(spool::new());
         let mut counts = Counts::default();
         // Whether each lease still exists. ID 0 stands for no lease, which never prevents a write.
@@ -89,7 +89,7 @@ impl Changes {
                 continue;
             }
             let has_lease_ended = match &old_kv {
-                Some(kv) => !has_lease(s, &mut leases, kv.lease).await?,
+                Some(kv) => !has_lease(ctx, &mut leases, kv.lease).await?,
                 None => false,
             };
             let (verb, count) = match (&old_kv, &now_kv) {
@@ -172,16 +172,16 @@ fn contents(kv: &Option<KeyValue>) -> Option<(&[u8], i64)> {
 }
 
 /// Returns true if a lease still exists. `known` has the earlier results.
-async fn has_lease(s: &Connected, known: &mut BTreeMap<i64, bool>, id: i64) -> Outcome<bool> {
+async fn has_lease(ctx: &Connected, known: &mut BTreeMap<i64, bool>, id: i64) -> Outcome<bool> {
     if let Some(exists) = known.get(&id) {
         return Ok(*exists);
     }
     let request = LeaseTimeToLiveRequest { id, keys: false };
-    let lease: LeaseTimeToLiveResponse = s
+    let lease: LeaseTimeToLiveResponse = ctx
         .call(
             "Lease/LeaseTimeToLive",
             request,
-            s.deadline(),
+            ctx.deadline(),
             RetryPolicy::Repeatable,
         )
         .await?;

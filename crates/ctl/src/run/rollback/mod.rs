@@ -27,16 +27,18 @@ use crate::terminal::print_error;
 pub(super) async fn rollback(invocation: Invocation) -> Outcome {
     let prefix = &arguments::prefix(&invocation)?;
     let wanted = Wanted::of(&invocation.flags)?;
-    let mut s = invocation.connect().await?;
+    let mut ctx = invocation.connect().await?;
     // The first call logs why the cluster is not reached. Later refusals are expected, and the command reports them itself.
-    header(&s, prefix).await?;
-    s.settings.warn = |_| {};
-    s.client = Client::new(s.settings.clone()).await.map_err(to_failure)?;
-    let mut report = Report::new(&s.flags);
+    header(&ctx, prefix).await?;
+    ctx.settings.warn = |_| {};
+    ctx.client = Client::new(ctx.settings.clone())
+        .await
+        .map_err(to_failure)?;
+    let mut report = Report::new(&ctx.flags);
     let mut unfinished = None;
-    let outcome = until_signal(run(&s, prefix, wanted, &mut report, &mut unfinished)).await;
+    let outcome = until_signal(run(&ctx, prefix, wanted, &mut report, &mut unfinished)).await;
     if let Some(revision) = unfinished {
-        let other_target = match s.flags.is_given("to-time") {
+        let other_target = match ctx.flags.is_given("to-time") {
             true => format!(" with --to-revision {revision} instead of --to-time"),
             false => String::new(),
         };
@@ -50,7 +52,7 @@ pub(super) async fn rollback(invocation: Invocation) -> Outcome {
 /// Compares the states, asks for confirmation, and writes the changes. While it writes, `unfinished` has the revision
 /// of the old state.
 async fn run(
-    s: &Connected,
+    ctx: &Connected,
     prefix: &[u8],
     wanted: Wanted,
     report: &mut Report,
@@ -58,13 +60,13 @@ async fn run(
 ) -> Outcome {
     let (mut old, mut until) = match wanted {
         Wanted::Moment(target, location) => {
-            let old = old_state::find(s, prefix, target, location.clone()).await?;
-            let until = until(s, prefix, old.revision(), location).await?;
+            let old = old_state::find(ctx, prefix, target, location.clone()).await?;
+            let until = until(ctx, prefix, old.revision(), location).await?;
             (old, until)
         }
         Wanted::Snapshot(path, revision) => {
             let (revision, reader) = snapshot_file::open(report.text, path, revision).await?;
-            let old = Pages::new(s, Origin::Snapshot(reader), prefix, revision);
+            let old = Pages::new(ctx, Origin::Snapshot(reader), prefix, revision);
             (old, None)
         }
     };
@@ -72,27 +74,27 @@ async fn run(
     let place = old.origin().description();
     let heading = format!("Rollback to revision {revision}, from {place}:");
     report.text.line(&heading);
-    let mut now = Pages::new(s, Origin::Current, prefix, 0);
-    let changes = Changes::between(s, &mut old, until.as_mut(), &mut now, report).await?;
+    let mut now = Pages::new(ctx, Origin::Current, prefix, 0);
+    let changes = Changes::between(ctx, &mut old, until.as_mut(), &mut now, report).await?;
     report.revision = Some(revision);
     report.source = Some(old.origin().name());
     report.show_counts(changes.counts);
-    if changes.counts.total() == 0 || s.flags.bool("dry-run") {
+    if changes.counts.total() == 0 || ctx.flags.bool("dry-run") {
         return Ok(());
     }
-    confirm(&s.flags, "Write these changes?").await?;
+    confirm(&ctx.flags, "Write these changes?").await?;
     // The undo of a whole prefix comes first, so that it is known after an interruption too.
-    let undo = undo_command(s, prefix, header(s, prefix).await?.revision);
+    let undo = undo_command(ctx, prefix, header(ctx, prefix).await?.revision);
     if until.is_none() {
         report.show_undo(undo.clone());
     }
     *unfinished = Some(revision);
-    let unwritten = write::write_all(s, changes, report).await?;
+    let unwritten = write::write_all(ctx, changes, report).await?;
     *unfinished = None;
     let total = format!("Keys rolled back: {}", report.written);
     report.text.line(&total);
     if until.is_some() {
-        let end = header(s, prefix).await?.revision;
+        let end = header(ctx, prefix).await?.revision;
         report.show_undo(format!("{undo} --until-revision {end}"));
     }
     unwritten.into_outcome()
@@ -100,25 +102,25 @@ async fn run(
 
 /// Returns the keys at `--until-revision`, if that is given.
 async fn until<'a>(
-    s: &'a Connected,
+    ctx: &'a Connected,
     prefix: &[u8],
     back_to: i64,
     location: Option<Box<Location>>,
 ) -> Outcome<Option<Pages<'a>>> {
-    let revision = s.flags.int("until-revision");
-    if !s.flags.is_given("until-revision") {
+    let revision = ctx.flags.int("until-revision");
+    if !ctx.flags.is_given("until-revision") {
         return Ok(None);
     } else if revision < back_to {
         return Err(Failure::bad_args(
             "--until-revision is earlier than the rollback target",
         ));
     }
-    let pages = old_state::find(s, prefix, Target::Revision(revision), location).await?;
+    let pages = old_state::find(ctx, prefix, Target::Revision(revision), location).await?;
     Ok(Some(pages))
 }
 
 /// Returns a current response header of the cluster, from a linearizable read of the prefix.
-async fn header(s: &Connected, prefix: &[u8]) -> Outcome<ResponseHeader> {
-    let response = pages::range(s, &pages::request(prefix, 0, 1)).await;
+async fn header(ctx: &Connected, prefix: &[u8]) -> Outcome<ResponseHeader> {
+    let response = pages::range(ctx, &pages::request(prefix, 0, 1)).await;
     Ok(response.map_err(to_failure)?.header.unwrap_or_default())
 }

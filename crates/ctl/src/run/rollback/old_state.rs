@@ -16,20 +16,20 @@ use crate::run::invocation::{Connected, to_failure};
 /// Returns the keys with `prefix` at `target`: from the cluster's history if it is not compacted, or else from the
 /// archive at `location`.
 pub(super) async fn find<'a>(
-    s: &'a Connected,
+    ctx: &'a Connected,
     prefix: &[u8],
     mut target: Target,
     location: Option<Box<Location>>,
 ) -> Outcome<Pages<'a>> {
-    let now = header(s, prefix).await?;
+    let now = header(ctx, prefix).await?;
     // A timeline that is named may have another lineage than the cluster.
-    let may_use_cluster = !s.flags.is_given("timeline");
+    let may_use_cluster = !ctx.flags.is_given("timeline");
     if may_use_cluster && let Target::Time(time_ms) = target {
-        for endpoint in &s.settings.endpoints {
-            let answer = ask_member(s, endpoint, prefix, now.cluster_id, time_ms).await;
+        for endpoint in &ctx.settings.endpoints {
+            let answer = ask_member(ctx, endpoint, prefix, now.cluster_id, time_ms).await;
             if let Some((revision, applied_ms)) = answer {
                 let line = describe_resolved_time(time_ms, revision, applied_ms);
-                TextOutput::of(&s.flags).line(line.trim_end());
+                TextOutput::of(&ctx.flags).line(line.trim_end());
                 target = Target::Revision(revision);
                 break;
             }
@@ -37,33 +37,33 @@ pub(super) async fn find<'a>(
     }
     if may_use_cluster
         && let Target::Revision(revision) = target
-        && has_revision(s, prefix, revision).await?
+        && has_revision(ctx, prefix, revision).await?
     {
         let origin = Origin::History(location);
-        return Ok(Pages::new(s, origin, prefix, revision));
+        return Ok(Pages::new(ctx, origin, prefix, revision));
     }
     let location = location.ok_or_else(|| needs_archive(target))?;
-    let (replay, is_of_shadow) = replay(s, target, now, *location).await?;
+    let (replay, is_of_shadow) = replay(ctx, target, now, *location).await?;
     let revision = replay.revision();
     let origin = Origin::Archive {
         replay,
         is_of_shadow,
     };
-    Ok(Pages::new(s, origin, prefix, revision))
+    Ok(Pages::new(ctx, origin, prefix, revision))
 }
 
 /// Builds the state of a moment from the archive. `now` is a current header of the cluster. Also returns true if the
 /// timeline was not named, and is that of a shadow.
 pub(super) async fn replay(
-    s: &Connected,
+    ctx: &Connected,
     target: Target,
     now: ResponseHeader,
     location: Location,
 ) -> Outcome<(Box<Replay>, bool)> {
-    let text = TextOutput::of(&s.flags);
+    let text = TextOutput::of(&ctx.flags);
     let temp = temp_dir(&std::env::temp_dir())?;
     let dir = temp.path().to_owned();
-    let is_named = s.flags.is_given("timeline");
+    let is_named = ctx.flags.is_given("timeline");
     // The file of the replay needs no name once it is built.
     let build = move |opened: &Opened| {
         let plan = opened.plan(target, Some(now.cluster_id))?;
@@ -114,26 +114,31 @@ fn check_reached(opened: &Opened, plan: &Plan<'_>, now: ResponseHeader) -> Outco
 
 /// Returns the revision at a time, and the time at which a member has applied it; `None` if that member is not sure.
 async fn ask_member(
-    s: &Connected,
+    ctx: &Connected,
     endpoint: &str,
     prefix: &[u8],
     cluster_id: u64,
     time_ms: u64,
 ) -> Option<(i64, u64)> {
     // A member that is cut off would name the last revision that it has got. After a linearizable read it has all.
-    let mut settings = s.settings.clone();
+    let mut settings = ctx.settings.clone();
     settings.endpoints = vec![endpoint.to_owned()];
     let client = Client::new(settings).await.ok()?;
     let request = pages::request(prefix, 0, 1);
-    let call = client.call("KV/Range", &request, s.deadline(), RetryPolicy::Repeatable);
+    let call = client.call(
+        "KV/Range",
+        &request,
+        ctx.deadline(),
+        RetryPolicy::Repeatable,
+    );
     let read: RangeResponse = call.await.ok()?;
     if read.header?.cluster_id != cluster_id {
         return None;
     }
     let now_ms = Timestamp::now().as_millisecond();
     let path = format!("/quorate/revision-at/{time_ms}?now={now_ms}");
-    let response = quorate_client::http_get(&s.settings, endpoint, &path);
-    let timeout = s.flags.duration("command-timeout");
+    let response = quorate_client::http_get(&ctx.settings, endpoint, &path);
+    let timeout = ctx.flags.duration("command-timeout");
     let Ok(Ok(text)) = tokio::time::timeout(timeout, response).await else {
         return None;
     };
@@ -143,8 +148,8 @@ async fn ask_member(
 }
 
 /// Returns false if the cluster has compacted a revision.
-async fn has_revision(s: &Connected, prefix: &[u8], revision: i64) -> Outcome<bool> {
-    match pages::range(s, &pages::request(prefix, revision, 1)).await {
+async fn has_revision(ctx: &Connected, prefix: &[u8], revision: i64) -> Outcome<bool> {
+    match pages::range(ctx, &pages::request(prefix, revision, 1)).await {
         Ok(_) => Ok(true),
         Err(error) if error.is(COMPACTED) => Ok(false),
         Err(error) => Err(to_failure(error)),

@@ -37,7 +37,7 @@ pub(super) enum Origin {
 }
 
 pub(super) struct Pages<'a> {
-    s: &'a Connected,
+    ctx: &'a Connected,
     origin: Origin,
     prefix: Vec<u8>,
     /// Request for the next page.
@@ -65,9 +65,9 @@ impl Origin {
 }
 
 impl<'a> Pages<'a> {
-    pub(super) fn new(s: &'a Connected, origin: Origin, prefix: &[u8], revision: i64) -> Self {
+    pub(super) fn new(ctx: &'a Connected, origin: Origin, prefix: &[u8], revision: i64) -> Self {
         Self {
-            s,
+            ctx,
             origin,
             prefix: prefix.to_vec(),
             request: request(prefix, revision, PAGE_KEYS_MAX),
@@ -126,7 +126,7 @@ impl<'a> Pages<'a> {
     async fn read(&mut self) -> Outcome<RangeResponse> {
         loop {
             let response = match &self.origin {
-                Origin::Current | Origin::History(_) => range(self.s, &self.request).await,
+                Origin::Current | Origin::History(_) => range(self.ctx, &self.request).await,
                 Origin::Archive { replay, .. } => {
                     return read_local(&replay.stores().kv.reader(), &self.request);
                 }
@@ -161,10 +161,10 @@ impl<'a> Pages<'a> {
                 "{cause}, and nothing was changed; specify a backup with --url or --from-snapshot"
             ))
         })?;
-        TextOutput::of(&self.s.flags).line(&format!("Continuing from the archive: {cause}"));
-        let now = header(self.s, &self.prefix).await?;
+        TextOutput::of(&self.ctx.flags).line(&format!("Continuing from the archive: {cause}"));
+        let now = header(self.ctx, &self.prefix).await?;
         let (replay, is_of_shadow) =
-            old_state::replay(self.s, Target::Revision(revision), now, *location).await?;
+            old_state::replay(self.ctx, Target::Revision(revision), now, *location).await?;
         self.origin = Origin::Archive {
             replay,
             is_of_shadow,
@@ -185,11 +185,11 @@ pub(super) fn request(prefix: &[u8], revision: i64, limit: i64) -> RangeRequest 
 }
 
 pub(super) async fn range(
-    s: &Connected,
+    ctx: &Connected,
     request: &RangeRequest,
 ) -> Result<RangeResponse, CallError> {
-    s.client
-        .call("KV/Range", request, s.deadline(), RetryPolicy::Repeatable)
+    ctx.client
+        .call("KV/Range", request, ctx.deadline(), RetryPolicy::Repeatable)
         .await
 }
 

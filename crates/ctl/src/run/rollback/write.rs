@@ -48,7 +48,7 @@ impl Left {
 
 /// Writes all changes, and lists the keys that it leaves.
 pub(super) async fn write_all(
-    s: &Connected,
+    ctx: &Connected,
     mut changes: Changes,
     report: &mut Report,
 ) -> Outcome<Left> {
@@ -69,7 +69,7 @@ pub(super) async fn write_all(
             show_progress("");
             return Ok(left);
         }
-        write_batch(s, &batch, &mut left, report).await?;
+        write_batch(ctx, &batch, &mut left, report).await?;
         done += batch.len();
         show_progress(&format!("writing: {done} of {total} keys"));
     }
@@ -77,7 +77,7 @@ pub(super) async fn write_all(
 
 /// Writes a batch. One that is refused is halved until the keys are found that cause it.
 async fn write_batch(
-    s: &Connected,
+    ctx: &Connected,
     batch: &[Change],
     left: &mut Left,
     report: &mut Report,
@@ -89,7 +89,7 @@ async fn write_batch(
             success: part.iter().map(operation).collect(),
             failure: Vec::new(),
         };
-        let Some(refusal) = send_txn(s, &request, part).await? else {
+        let Some(refusal) = send_txn(ctx, &request, part).await? else {
             report.written += part.len() as u64;
             continue;
         };
@@ -112,14 +112,14 @@ async fn write_batch(
 /// Sends the transaction that writes `changes`. Returns the reason if it is refused because of its keys, and `None` if
 /// they are written.
 async fn send_txn(
-    s: &Connected,
+    ctx: &Connected,
     request: &TxnRequest,
     changes: &[Change],
 ) -> Outcome<Option<Refusal>> {
     // The guards keep a repeated call from writing twice.
-    let call = s
+    let call = ctx
         .client
-        .call("KV/Txn", request, s.deadline(), RetryPolicy::Repeatable);
+        .call("KV/Txn", request, ctx.deadline(), RetryPolicy::Repeatable);
     let response: TxnResponse = match call.await {
         Ok(response) => response,
         Err(error) => {
@@ -132,7 +132,7 @@ async fn send_txn(
         return Ok(None);
     }
     if let [change] = changes
-        && is_done(s, change).await?
+        && is_done(ctx, change).await?
     {
         return Ok(None);
     }
@@ -140,12 +140,12 @@ async fn send_txn(
 }
 
 /// Returns true if a key is as it should be, for example after a call whose response was lost.
-async fn is_done(s: &Connected, change: &Change) -> Outcome<bool> {
+async fn is_done(ctx: &Connected, change: &Change) -> Outcome<bool> {
     let request = RangeRequest {
         key: change.key.clone(),
         ..RangeRequest::default()
     };
-    let now = range(s, &request).await.map_err(to_failure)?.kvs.pop();
+    let now = range(ctx, &request).await.map_err(to_failure)?.kvs.pop();
     Ok(now.map(|kv| (kv.value, kv.lease)) == change.old.clone().map(|kv| (kv.value, kv.lease)))
 }
 

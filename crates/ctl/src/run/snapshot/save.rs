@@ -40,12 +40,12 @@ pub(in crate::run) async fn save(invocation: Invocation) -> Outcome {
             "snapshot save expects one argument <filename>",
         ));
     }
-    let s = invocation.connect().await?;
-    let path = PathBuf::from(std::ffi::OsString::from_vec(s.args[0].clone()));
+    let ctx = invocation.connect().await?;
+    let path = PathBuf::from(std::ffi::OsString::from_vec(ctx.args[0].clone()));
     let failed = |text: String| Failure::new(exit_status::INTERRUPTED, text);
     let target = Target::open(&path).map_err(failed)?;
     let used_streams = target.used_std_streams();
-    let version = fetch(&s, target, &path).await.map_err(failed)?;
+    let version = fetch(&ctx, target, &path).await.map_err(failed)?;
     let mut text = format!("Snapshot saved at {}", path.display());
     if !version.is_empty() {
         text += &format!("\nServer version {version}");
@@ -61,7 +61,7 @@ pub(in crate::run) async fn save(invocation: Invocation) -> Outcome {
 
 /// Downloads the backup to its target and verifies its hash; on failure or a signal, removes the temporary file. Returns the
 /// version that the server reports.
-async fn fetch(s: &Connected, target: Target, path: &Path) -> Result<String, String> {
+async fn fetch(ctx: &Connected, target: Target, path: &Path) -> Result<String, String> {
     let is_silent = target.used_std_streams().stderr;
     let log_info = |message: &str, fields: &[(&str, &str)]| {
         if !is_silent {
@@ -74,8 +74,8 @@ async fn fetch(s: &Connected, target: Target, path: &Path) -> Result<String, Str
     }
     let begun = Instant::now();
     // There is only a deadline if the user sets one, since the duration depends on the size of the database.
-    let deadline = if s.flags.is_given("command-timeout") {
-        s.deadline()
+    let deadline = if ctx.flags.is_given("command-timeout") {
+        ctx.deadline()
     } else {
         None
     };
@@ -93,7 +93,7 @@ async fn fetch(s: &Connected, target: Target, path: &Path) -> Result<String, Str
     let received = tokio::select! {
         biased;
         () = interrupted => Err("context canceled".to_owned()),
-        received = download.receive_from_any(s, deadline, fetching) => received,
+        received = download.receive_from_any(ctx, deadline, fetching) => received,
     };
     download.end_progress();
     let saved = received.and_then(|endpoint| {
@@ -116,23 +116,23 @@ async fn fetch(s: &Connected, target: Target, path: &Path) -> Result<String, Str
 
 /// Connects, and returns the endpoint. Of several, prefers a voter that reaches a quorum, since another member may have old
 /// data.
-async fn choose_endpoint(s: &Connected, deadline: Deadline) -> Result<&str, String> {
-    let endpoint_count = s.settings.endpoints.len();
+async fn choose_endpoint(ctx: &Connected, deadline: Deadline) -> Result<&str, String> {
+    let endpoint_count = ctx.settings.endpoints.len();
     if endpoint_count > 1 {
         // A linearizable read succeeds only at such a voter. Dropping the channel moves on to the next endpoint.
         for _ in 0..endpoint_count {
-            connect(s, deadline).await?;
+            connect(ctx, deadline).await?;
             let request = MemberListRequest { linearizable: true };
-            let read = s.client.call(
+            let read = ctx.client.call(
                 "Cluster/MemberList",
                 &request,
-                s.deadline(),
+                ctx.deadline(),
                 RetryPolicy::NonRepeatable,
             );
             if let Ok(MemberListResponse { .. }) = read.await {
-                return connect(s, deadline).await;
+                return connect(ctx, deadline).await;
             }
-            s.client.drop_channel();
+            ctx.client.drop_channel();
         }
         log::write(
             "warn",
@@ -140,15 +140,15 @@ async fn choose_endpoint(s: &Connected, deadline: Deadline) -> Result<&str, Stri
             &[],
         );
     }
-    connect(s, deadline).await
+    connect(ctx, deadline).await
 }
 
 /// Connects within `--dial-timeout` and before `deadline`, and returns the endpoint.
-async fn connect(s: &Connected, deadline: Deadline) -> Result<&str, String> {
-    let timeout = Some(s.settings.dial_timeout).filter(|timeout| !timeout.is_zero());
+async fn connect(ctx: &Connected, deadline: Deadline) -> Result<&str, String> {
+    let timeout = Some(ctx.settings.dial_timeout).filter(|timeout| !timeout.is_zero());
     let dial_deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
     let earlier_deadline = dial_deadline.into_iter().chain(deadline).min();
-    let endpoint = s.client.endpoint(earlier_deadline).await;
+    let endpoint = ctx.client.endpoint(earlier_deadline).await;
     endpoint.map_err(|error| match error {
         CallError::NotConnected(cause) => format!("context deadline exceeded: {cause}"),
         error => format!("{error}: no endpoint is reachable"),
@@ -184,16 +184,16 @@ impl Download {
     /// broken connection. Calls `announce` with the endpoint of each request.
     async fn receive_from_any<'a>(
         &mut self,
-        s: &'a Connected,
+        ctx: &'a Connected,
         deadline: Deadline,
         announce: impl Fn(&str),
     ) -> Result<&'a str, String> {
         let mut requests = 0;
         loop {
-            let endpoint = choose_endpoint(s, deadline).await?;
+            let endpoint = choose_endpoint(ctx, deadline).await?;
             announce(endpoint);
             requests += 1;
-            let error = match self.receive(s, deadline).await {
+            let error = match self.receive(ctx, deadline).await {
                 Ok(written) => return written.map(|()| endpoint),
                 Err(error) if self.size > 0 => {
                     return Err(format!("could not write snapshot: {error}"));
@@ -201,8 +201,8 @@ impl Download {
                 Err(error) if requests == REQUESTS_MAX => return Err(error.to_string()),
                 Err(error) => error,
             };
-            let recovered = async { Ok(retry::recover(&s.client, error).await) };
-            let recovered = with_deadline(s.deadline(), recovered).await.flatten();
+            let recovered = async { Ok(retry::recover(&ctx.client, error).await) };
+            let recovered = with_deadline(ctx.deadline(), recovered).await.flatten();
             recovered.map_err(|error| error.to_string())?;
         }
     }
@@ -210,10 +210,10 @@ impl Download {
     /// Requests the backup from the server, and writes it to the target while hashing it. The inner error is that of the target.
     async fn receive(
         &mut self,
-        s: &Connected,
+        ctx: &Connected,
         deadline: Deadline,
     ) -> Result<Result<(), String>, CallError> {
-        let stream = s
+        let stream = ctx
             .client
             .server_stream("Maintenance/Snapshot", SnapshotRequest {}, deadline);
         let mut stream = stream.await?;

@@ -66,14 +66,14 @@ pub(super) async fn top(invocation: Invocation) -> Outcome {
         .position(|name| *name == invocation.flags.string("sort-by"));
     let mut measure = measure
         .ok_or_else(|| Failure::bad_args("--sort-by must be ops, bytes, scanned or events"))?;
-    let s = invocation.connect().await?;
+    let ctx = invocation.connect().await?;
     let is_live =
-        !s.flags.bool("once") && (view == View::Members || s.printer.format != Format::Json);
+        !ctx.flags.bool("once") && (view == View::Members || ctx.printer.format != Format::Json);
     let keyboard = if is_live { Keyboard::open()? } else { None };
     let Some(mut keyboard) = keyboard else {
         return match view {
-            View::Members => show(&s, interval, "").await,
-            _ => show_traffic(&s, interval, view, measure, "").await,
+            View::Members => show(&ctx, interval, "").await,
+            _ => show_traffic(&ctx, interval, view, measure, "").await,
         };
     };
     loop {
@@ -85,8 +85,8 @@ pub(super) async fn top(invocation: Invocation) -> Outcome {
             }
         };
         let key = tokio::select! {
-            ended = show(&s, interval, HELP), if view == View::Members => return ended,
-            ended = show_traffic(&s, interval, view, measure, HELP), if view != View::Members => return ended,
+            ended = show(&ctx, interval, HELP), if view == View::Members => return ended,
+            ended = show_traffic(&ctx, interval, view, measure, HELP), if view != View::Members => return ended,
             key = next_key => key,
         };
         match key {
@@ -100,11 +100,11 @@ pub(super) async fn top(invocation: Invocation) -> Outcome {
 }
 
 /// Returns the number of frames after which the command ends; 0 for none.
-fn iterations(s: &Connected) -> i64 {
-    if s.flags.bool("once") {
+fn iterations(ctx: &Connected) -> i64 {
+    if ctx.flags.bool("once") {
         1
     } else {
-        s.flags.int("iterations")
+        ctx.flags.int("iterations")
     }
 }
 
@@ -112,20 +112,20 @@ fn iterations(s: &Connected) -> i64 {
 ///
 /// `help` is the footer of an interactive view, and is otherwise empty. Only an interactive view continues after an error.
 async fn show_traffic(
-    s: &Connected,
+    ctx: &Connected,
     interval: Duration,
     view: View,
     measure: usize,
     help: &str,
 ) -> Outcome {
-    let cluster = Remote::new(s);
+    let cluster = Remote::new(ctx);
     let is_interactive = !help.is_empty();
     for round in 1.. {
         let frame = match query::traffic(&cluster).await {
             Ok(mut all) => {
                 traffic::sort(&mut all.result, measure);
                 let height = lines().filter(|_| is_interactive);
-                match s.printer.format {
+                match ctx.printer.format {
                     Format::Json => format!("{}\n", serde_json::json!(all)),
                     _ => traffic::render(&all, view, measure, columns().unwrap_or(COLUMNS), height),
                 }
@@ -133,12 +133,12 @@ async fn show_traffic(
             Err(failure) if is_interactive => format!("Error: {}\n", failure.message),
             Err(failure) => return Err(failure.into()),
         };
-        if s.flags.bool("once") || s.printer.format == Format::Json {
+        if ctx.flags.bool("once") || ctx.printer.format == Format::Json {
             print_or_end(frame.as_bytes())?;
         } else if !print_frame((frame + help).as_bytes())? {
             break;
         }
-        if round == iterations(s) {
+        if round == iterations(ctx) {
             break;
         }
         tokio::time::sleep(interval).await;
@@ -148,11 +148,11 @@ async fn show_traffic(
 
 /// Prints a frame of the members, followed by `help`, after each `interval`. Ends when `--iterations` is reached or the
 /// output is closed.
-async fn show(s: &Connected, interval: Duration, help: &str) -> Outcome {
-    let mut members = member_list(&s.client, s.flags.duration("command-timeout"))
+async fn show(ctx: &Connected, interval: Duration, help: &str) -> Outcome {
+    let mut members = member_list(&ctx.client, ctx.flags.duration("command-timeout"))
         .await
         .map_err(to_failure)?;
-    let mut settings = s.settings.clone();
+    let mut settings = ctx.settings.clone();
     // Errors are a part of the frame, and log lines would destroy it.
     settings.warn = |_| {};
     let settings = Rc::new(settings);
@@ -163,7 +163,7 @@ async fn show(s: &Connected, interval: Duration, help: &str) -> Outcome {
     // Rates need two samples, so the first round prints nothing.
     for round in 0.. {
         ticks.tick().await;
-        let endpoints = endpoints(s, &members, &probes);
+        let endpoints = endpoints(ctx, &members, &probes);
         probes = sample_all(endpoints, probes, &settings, timeout).await;
         let responding = probes
             .iter()
@@ -179,7 +179,7 @@ async fn show(s: &Connected, interval: Duration, help: &str) -> Outcome {
         let mut frame = frame::render(&members, &rows, columns());
         frame.extend_from_slice(help.as_bytes());
         let is_output_open = print_frame(&frame)?;
-        if !is_output_open || round == iterations(s) {
+        if !is_output_open || round == iterations(ctx) {
             break;
         }
     }
@@ -205,11 +205,11 @@ async fn member_list(client: &Client, timeout: Duration) -> Result<Vec<Member>, 
 
 /// Returns the endpoints to sample: with `--cluster` the first client URL of each member, otherwise the given ones. The given
 /// ones are added if no member has responded at its URL in the last `probes`, as behind a tunnel.
-fn endpoints(s: &Connected, members: &[Member], probes: &[Probe]) -> Vec<String> {
+fn endpoints(ctx: &Connected, members: &[Member], probes: &[Probe]) -> Vec<String> {
     // A gRPC proxy lists itself without an id, and often with a default URL at which it does not listen.
     let mut endpoints: Vec<String> = members
         .iter()
-        .filter(|member| member.id != 0 && s.flags.bool("cluster"))
+        .filter(|member| member.id != 0 && ctx.flags.bool("cluster"))
         .filter_map(|member| member.client_ur_ls.first().cloned())
         .collect();
     let responds = |probe: &Probe| probe.row.now.is_ok() && endpoints.contains(&probe.row.endpoint);
@@ -223,7 +223,7 @@ fn endpoints(s: &Connected, members: &[Member], probes: &[Probe]) -> Vec<String>
             .iter()
             .any(|url| url == given || url.ends_with(&format!("//{given}")))
     };
-    let mut unlisted = s.settings.endpoints.clone();
+    let mut unlisted = ctx.settings.endpoints.clone();
     unlisted.retain(|given| !is_listed(given));
     endpoints.extend(unlisted);
     endpoints

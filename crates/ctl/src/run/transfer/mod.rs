@@ -37,23 +37,23 @@ pub(super) async fn export(invocation: Invocation) -> Outcome {
             "export needs one prefix; '' means all keys",
         ));
     }
-    let s = invocation.connect().await?;
+    let ctx = invocation.connect().await?;
     // A second client refuses oversized pages, which are then requested with fewer keys.
-    let mut settings = s.settings.clone();
+    let mut settings = ctx.settings.clone();
     settings.max_response_bytes = settings.max_response_bytes.min(PAGE_BYTES_MAX);
     settings.warn = |_| {};
     let bounded = Client::new(settings).await.map_err(to_failure)?;
-    let prefix = &s.args[0];
+    let prefix = &ctx.args[0];
     let mut request = pb::RangeRequest {
         limit: 16,
-        revision: s.flags.int("rev"),
+        revision: ctx.flags.int("rev"),
         ..prefix_request(prefix)
     };
     let mut keys = 0;
     let mut leased = 0;
     let mut is_first = true;
     loop {
-        let page = read_page(&s, &bounded, &mut request).await?;
+        let page = read_page(&ctx, &bounded, &mut request).await?;
         if request.revision <= 0 {
             request.revision = page.header.unwrap_or_default().revision;
         }
@@ -92,13 +92,13 @@ pub(super) async fn export(invocation: Invocation) -> Outcome {
 
 /// Reads a page, and lowers its limit until `bounded` accepts the response. A single key may have any size.
 async fn read_page(
-    s: &Connected,
+    ctx: &Connected,
     bounded: &Client,
     request: &mut pb::RangeRequest,
 ) -> Outcome<pb::RangeResponse> {
     while request.limit > 1 {
         match bounded
-            .call("KV/Range", request, s.deadline(), RetryPolicy::Repeatable)
+            .call("KV/Range", request, ctx.deadline(), RetryPolicy::Repeatable)
             .await
         {
             Ok(page) => return Ok(page),
@@ -106,10 +106,10 @@ async fn read_page(
             Err(error) => return Err(to_failure(error)),
         }
     }
-    s.call(
+    ctx.call(
         "KV/Range",
         request.clone(),
-        s.deadline(),
+        ctx.deadline(),
         RetryPolicy::Repeatable,
     )
     .await
@@ -138,7 +138,7 @@ pub(super) async fn import(invocation: Invocation) -> Outcome {
     // A damaged file must change nothing.
     while reader.next_key()?.is_some() {}
     reader.rewind()?;
-    let s = invocation.connect().await?;
+    let ctx = invocation.connect().await?;
     let mut counts = Counts::default();
     let mut batch = Vec::new();
     let mut bytes = 0;
@@ -146,13 +146,13 @@ pub(super) async fn import(invocation: Invocation) -> Outcome {
         // The transaction has the key in a comparison, a put and a read.
         let size = 3 * key.len() + value.len();
         if batch.len() == BATCH_KEYS_MAX || bytes + size > BATCH_BYTES {
-            counts.write(&s, &std::mem::take(&mut batch)).await?;
+            counts.write(&ctx, &std::mem::take(&mut batch)).await?;
             bytes = 0;
         }
         bytes += size;
         batch.push((key, value));
     }
-    counts.write(&s, &batch).await?;
+    counts.write(&ctx, &batch).await?;
     print(
         format!(
             "Wrote {} keys. {} were already up to date.\n",

@@ -27,19 +27,19 @@ pub(super) struct Counts {
 
 impl Counts {
     /// Writes a batch. If the cluster refuses it because of some key, writes one key at a time.
-    pub(super) async fn write(&mut self, s: &Connected, batch: &[Pair]) -> Outcome {
+    pub(super) async fn write(&mut self, ctx: &Connected, batch: &[Pair]) -> Outcome {
         let creations = batch.iter().map(|(key, value)| create(key, value));
-        let written = match txn(s, creations.collect()).await {
-            Ok(responses) => self.replace(s, batch, responses).await,
+        let written = match txn(ctx, creations.collect()).await {
+            Ok(responses) => self.replace(ctx, batch, responses).await,
             Err(error) => match Refusal::of(&error) {
                 Some(_) if batch.len() > 1 => {
                     for single in batch.chunks(1) {
-                        Box::pin(self.write(s, single)).await?;
+                        Box::pin(self.write(ctx, single)).await?;
                     }
                     Ok(())
                 }
                 Some(Refusal::TooLargeForClient | Refusal::TooLargeForCluster) => {
-                    self.write_without_txn(s, &batch[0]).await
+                    self.write_without_txn(ctx, &batch[0]).await
                 }
                 _ => Err(error),
             },
@@ -50,7 +50,7 @@ impl Counts {
     /// Counts the responses to the creations, and replaces the other values if that is asked for.
     async fn replace(
         &mut self,
-        s: &Connected,
+        ctx: &Connected,
         batch: &[Pair],
         responses: Vec<pb::ResponseOp>,
     ) -> Result<(), CallError> {
@@ -60,38 +60,38 @@ impl Counts {
                 self.written += 1;
                 continue;
             };
-            let is_kept = self.count_if_kept(s, &kv, value);
+            let is_kept = self.count_if_kept(ctx, &kv, value);
             if !is_kept {
                 replacements.push(op(Request::RequestPut(put(key, value, Some(&kv)))));
             }
         }
-        self.written += txn(s, replacements).await?.len();
+        self.written += txn(ctx, replacements).await?.len();
         Ok(())
     }
 
     /// Reads a key, and then puts it. The largest values leave no room in a request for a comparison.
     async fn write_without_txn(
         &mut self,
-        s: &Connected,
+        ctx: &Connected,
         (key, value): &Pair,
     ) -> Result<(), CallError> {
-        let response: pb::RangeResponse = call(s, "KV/Range", get(key)).await?;
+        let response: pb::RangeResponse = call(ctx, "KV/Range", get(key)).await?;
         let existing = response.kvs.first();
         if let Some(kv) = existing
-            && self.count_if_kept(s, kv, value)
+            && self.count_if_kept(ctx, kv, value)
         {
             return Ok(());
         }
-        let _: pb::PutResponse = call(s, "KV/Put", put(key, value, existing)).await?;
+        let _: pb::PutResponse = call(ctx, "KV/Put", put(key, value, existing)).await?;
         self.written += 1;
         Ok(())
     }
 
     /// Returns true if an existing key stays as it is, and counts it then.
-    fn count_if_kept(&mut self, s: &Connected, existing: &KeyValue, value: &Bytes) -> bool {
+    fn count_if_kept(&mut self, ctx: &Connected, existing: &KeyValue, value: &Bytes) -> bool {
         if existing.value == value {
             self.equal += 1;
-        } else if s.flags.bool("overwrite") {
+        } else if ctx.flags.bool("overwrite") {
             return false;
         } else {
             self.different += 1;
@@ -116,17 +116,20 @@ impl Counts {
 }
 
 async fn call<A: Message + Default + 'static>(
-    s: &Connected,
+    ctx: &Connected,
     method: &str,
     request: impl Message + Clone + 'static,
 ) -> Result<A, CallError> {
-    s.client
-        .call(method, &request, s.deadline(), RetryPolicy::NonRepeatable)
+    ctx.client
+        .call(method, &request, ctx.deadline(), RetryPolicy::NonRepeatable)
         .await
 }
 
 /// Runs operations in one transaction, and returns their responses.
-async fn txn(s: &Connected, success: Vec<pb::RequestOp>) -> Result<Vec<pb::ResponseOp>, CallError> {
+async fn txn(
+    ctx: &Connected,
+    success: Vec<pb::RequestOp>,
+) -> Result<Vec<pb::ResponseOp>, CallError> {
     if success.is_empty() {
         return Ok(Vec::new());
     }
@@ -134,7 +137,7 @@ async fn txn(s: &Connected, success: Vec<pb::RequestOp>) -> Result<Vec<pb::Respo
         success,
         ..Default::default()
     };
-    let response: pb::TxnResponse = call(s, "KV/Txn", request).await?;
+    let response: pb::TxnResponse = call(ctx, "KV/Txn", request).await?;
     Ok(response.responses)
 }
 

@@ -51,15 +51,15 @@ pub(super) async fn import(invocation: Invocation) -> Outcome {
     let dump = dump.map_err(Failure::error)?;
     let layout = Layout::new(&invocation.flags.string("prefix"));
     let import = Import::new(&layout, &dump, now_ns().unsigned_abs()).map_err(to_failure)?;
-    let s = invocation.connect().await?;
+    let ctx = invocation.connect().await?;
     // `begin` requires an empty v2 store, and `restart` an unfinished import.
-    if !commit(&s, import.begin).await? && !commit(&s, import.restart).await? {
+    if !commit(&ctx, import.begin).await? && !commit(&ctx, import.restart).await? {
         return Err(Failure::error(
             "the cluster already has v2 keys, users or roles; an import requires an empty v2 store",
         ));
     }
     for step in import.steps {
-        let is_current = commit(&s, step).await.map_err(|failure| {
+        let is_current = commit(&ctx, step).await.map_err(|failure| {
             let cause = failure.message.unwrap_or_default();
             Failure::error(format!(
                 "{cause}; the v2 API serves no keys until you rerun the import"
@@ -83,9 +83,9 @@ pub(super) async fn import(invocation: Invocation) -> Outcome {
 }
 
 /// Sends a transaction. Returns true if its comparisons succeeded.
-async fn commit(s: &Connected, txn: TxnRequest) -> Outcome<bool> {
-    let response: TxnResponse = s
-        .call("KV/Txn", txn, s.deadline(), RetryPolicy::NonRepeatable)
+async fn commit(ctx: &Connected, txn: TxnRequest) -> Outcome<bool> {
+    let response: TxnResponse = ctx
+        .call("KV/Txn", txn, ctx.deadline(), RetryPolicy::NonRepeatable)
         .await?;
     Ok(response.succeeded)
 }
@@ -96,7 +96,7 @@ pub(super) async fn export(invocation: Invocation) -> Outcome {
         return Err(Failure::bad_args("v2 export accepts no arguments"));
     }
     let layout = Layout::new(&invocation.flags.string("prefix"));
-    let s = invocation.connect().await?;
+    let ctx = invocation.connect().await?;
     let mut records = Vec::new();
     let mut revision = 0;
     for (mut key, range_end) in layout.ranges() {
@@ -108,8 +108,8 @@ pub(super) async fn export(invocation: Invocation) -> Outcome {
                 revision,
                 ..RangeRequest::default()
             };
-            let page: RangeResponse = s
-                .call("KV/Range", request, s.deadline(), RetryPolicy::Repeatable)
+            let page: RangeResponse = ctx
+                .call("KV/Range", request, ctx.deadline(), RetryPolicy::Repeatable)
                 .await?;
             if revision == 0 {
                 revision = page.header.map_or(0, |header| header.revision);

@@ -165,8 +165,8 @@ fn escape_controls(bytes: &[u8], kept: &[char]) -> Vec<u8> {
     for chunk in bytes.utf8_chunks() {
         for c in chunk.valid().chars() {
             match c {
-                // Only names have an empty `kept`. Their invisible characters are escaped too, whereas running text needs
-                // its joiners and direction marks.
+                // `kept` is empty for names and other single lines. Their invisible characters are escaped too, whereas
+                // running text needs its joiners and direction marks.
                 c if kept.is_empty() && !c.is_control() && is_invisible(c) => {
                     out += &escape(c.to_string().as_bytes())
                 }

@@ -176,7 +176,7 @@ pub(super) struct LeaseTimeToLiveJson<'a>(pub(super) &'a LeaseTimeToLiveResponse
 
 impl Json for LeaseTimeToLiveJson<'_> {
     fn json(&self, out: &mut Vec<u8>) {
-        // No keys are written as `null`, like Go's nil slice.
+        // An empty list of keys is written as `null`, like Go's nil slice.
         let keys = (!self.0.keys.is_empty()).then(|| self.0.keys.clone());
         header(&mut Object::new(out), self.0.header.as_ref())
             .field("id", &self.0.id)

@@ -124,7 +124,7 @@ impl Location {
 impl Opened {
     /// Plans a restore to `target`, from the timeline of `--timeline` if it is given, or else from those of `cluster_id`.
     ///
-    /// If another choice of flags could succeed, prints the restorable ranges and adds a hint to the error.
+    /// If another choice of flags could succeed, prints the restorable ranges and may add a hint to the error.
     pub(in crate::run) fn plan(
         &self,
         target: Target,

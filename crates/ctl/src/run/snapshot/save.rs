@@ -119,7 +119,7 @@ async fn fetch(ctx: &Connected, target: Target, path: &Path) -> Result<String, S
 async fn choose_endpoint(ctx: &Connected, deadline: Deadline) -> Result<&str, String> {
     let endpoint_count = ctx.settings.endpoints.len();
     if endpoint_count > 1 {
-        // A linearizable read succeeds only at such a voter. Dropping the channel moves on to the next endpoint.
+        // A linearizable read shows that the member reaches a quorum. Dropping the channel selects the next endpoint.
         for _ in 0..endpoint_count {
             connect(ctx, deadline).await?;
             let request = MemberListRequest { linearizable: true };

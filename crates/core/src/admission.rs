@@ -242,7 +242,8 @@ impl<T> Admission<T> {
     }
 
     /// Queues a call that [`Admission::check`] has accepted, and returns the ticket that cancels it. `timeout_us` is
-    /// the time that its caller allows for it.
+    /// the time that its caller allows for it; `None` means no limit. The call's deadlines are computed here, and are
+    /// checked when it leaves the queue.
     pub fn push(&mut self, flow: Flow, cost: u64, timeout_us: Option<u64>, item: T) -> Ticket {
         let timeout_us = timeout_us.unwrap_or(u64::MAX);
         let server_timeout_us = self.limits.timeout_us;
@@ -250,6 +251,8 @@ impl<T> Admission<T> {
         let wait_max_us = (timeout_us / 2).min(server_timeout_us / 4 * 3);
         // Twice the usual latency is reserved for executing the call, within a fifth and a half of its timeout.
         let execution_us = (2 * self.window.usual_latency_us).clamp(timeout_us / 5, timeout_us / 2);
+        // `arrivals` only serves to find overdue calls. If no call waits, its tickets are stale. During an overload, a
+        // call is refused long before it is overdue.
         if self.waiting_calls == 0 || self.is_overloaded() {
             self.arrivals.clear();
         }
@@ -287,8 +290,10 @@ impl<T> Admission<T> {
         let extra_room = if is_light { room / 4 } else { 0 };
         let is_full = self.in_progress() >= room + extra_room;
         let (connection, groups) = self.connections.first()?;
-        // Waiting helps only if a result is expected, which will make room.
+        // If the window is full, the call keeps waiting for a result to make room. It goes ahead anyway if no result is
+        // expected, or if the calls in progress may have been lost (`may_probe`).
         if is_full && self.expected > 0 && !self.may_probe {
+            // A larger window would not help while a backlog of unread input lowers the limit.
             let is_limited_by_window = room >= self.window.cost;
             if is_limited_by_window {
                 self.window.mark_full();
@@ -296,6 +301,7 @@ impl<T> Admission<T> {
             return None;
         }
         let (group, _) = groups.first()?;
+        // An overdue call goes before the flow that has its turn, unless that flow is light.
         let overdue = if is_light { None } else { self.overdue_flow() };
         let flow = overdue.unwrap_or(Flow { connection, group });
         let call = self.backlog(flow)?.calls.pop_front()?;
@@ -353,6 +359,8 @@ impl<T> Admission<T> {
             return expired;
         }
         self.swept_us = now_us;
+        // If no result has come lately, the calls in progress may have been lost with a leader and would fill the
+        // window forever. One more call is then allowed; its result counts the earlier calls as finished.
         let results_overdue_us = self.last_result_us + self.limits.wait_us;
         self.may_probe = now_us >= results_overdue_us.max(self.next_probe_us);
         let is_idle =
@@ -361,6 +369,7 @@ impl<T> Admission<T> {
             self.overloaded_until_us = 0;
             self.connections = FairQueue::new(TURN_COST);
         }
+        // Start a new period of measuring for each flow. The closures return true if the flow still has waiting calls.
         self.served_max = 0;
         self.connections.sweep(|groups| {
             let mut served = 0;
@@ -446,7 +455,8 @@ impl<T> Admission<T> {
         groups.value_mut(flow.group)
     }
 
-    /// Returns the reason to refuse a new call of this flow at once, or `None` if the call may wait.
+    /// Returns the reason to refuse a new call of this flow at once, or `None` if the call may wait. `ahead_cost` is
+    /// the cost of the flow's earlier calls that are not queued yet.
     fn refusal_on_arrival(&mut self, flow: Flow, ahead_cost: u64) -> Option<AdmissionError> {
         let waiting_cost = self.waiting_cost.saturating_add(self.others_cost);
         let backlog_max = self.limits.backlog_max;

@@ -64,6 +64,7 @@ impl AppliedTimes {
     }
 
     /// Adds a mark, unless its index is not new. It replaces the newest mark if both fall into the same time window.
+    /// `late_since_ms` has the meaning of the field of `DatedMark`. A full list of marks is thinned first.
     fn push(&mut self, mut mark: TimeMark, late_since_ms: Option<u64>) {
         let late_since_ms = match self.newest() {
             Some(newest) if newest.index >= mark.index => return,
@@ -122,7 +123,7 @@ impl AppliedTimes {
         self.dated_after(index).map(|dated| dated.mark)
     }
 
-    /// Does the same, and says which of them are late.
+    /// Returns the marks after an index, the oldest first, each with the information whether it is late.
     pub fn dated_after(&self, index: u64) -> impl Iterator<Item = DatedMark> {
         let first = self.marks.partition_point(|d| d.mark.index <= index);
         self.marks.range(first..).copied()
@@ -144,6 +145,7 @@ impl AppliedTimes {
         }
         let excess = self.marks.len().saturating_sub(MARKS_MAX / 4 * 3);
         self.marks.drain(..excess);
+        // As in `push`: the entries up to the first mark may have been committed at any earlier time.
         if let Some(first) = self.marks.front_mut() {
             first.late_since_ms = Some(0);
         }

@@ -132,7 +132,8 @@ impl Applier {
         Ok(self.stores.kv.current_revision())
     }
 
-    /// Applies a request of root as the next entry, and returns its result.
+    /// Applies a request of root as the next entry, and returns its result. The entry is a normal one of the last
+    /// applied term, and its index serves as the request id.
     ///
     /// # Errors
     /// Those of [`Self::apply`].
@@ -155,7 +156,8 @@ impl Applier {
         )
     }
 
-    /// Applies entries as [`Self::apply`] does, and returns the result of the last one if it is a request.
+    /// Applies entries as [`Self::apply`] does, and returns the result of the last one if it is a request. Flushes if
+    /// many bytes are unflushed, or if a compaction is pending, which needs the flush.
     fn apply_with_result(
         &mut self,
         now_ms: u64,
@@ -190,7 +192,7 @@ impl Applier {
         &self.stores
     }
 
-    /// Runs `work`, unless earlier work has failed.
+    /// Runs `work`, unless earlier work has failed. If `work` fails, all later calls fail too.
     fn poison_on_error<T>(
         &mut self,
         work: impl FnOnce(&mut Self) -> Result<T, ApplyError>,
@@ -203,7 +205,8 @@ impl Applier {
         result
     }
 
-    /// Applies entries that are in order, checks their digests, and queues their compactions.
+    /// Applies entries that are in order, checks their digests, and queues their compactions. Returns the result of the
+    /// last entry if it is a request.
     fn apply_batch(
         &mut self,
         now_ms: u64,
@@ -244,6 +247,7 @@ impl Applier {
         while let Some(job) = self.compactions.front_mut() {
             match job.run().map_err(ApplyError::Compaction)? {
                 CompactionProgress::Done(_) => self.compactions.pop_front(),
+                // The job stays queued and continues after the next flush.
                 CompactionProgress::More | CompactionProgress::Blocked => break,
             };
         }

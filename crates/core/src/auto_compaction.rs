@@ -36,6 +36,8 @@ pub(crate) struct AutoCompactor {
 }
 
 impl AutoCompactor {
+    /// Creates a compactor. The periodic mode takes its first sample at the next tick. The revision mode makes its
+    /// first attempt only after one interval.
     pub(crate) fn new(setting: AutoCompaction, now_ms: u64) -> Self {
         let mut compactor = Self {
             setting,
@@ -107,6 +109,7 @@ impl AutoCompactor {
             self.samples.pop_front();
         }
         self.next_ms = now_ms + step_ms;
+        // The first compaction waits for a full period. Later ones follow every period, but at least every hour.
         let wait_ms = if self.has_compacted {
             interval_ms
         } else {

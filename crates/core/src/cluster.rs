@@ -107,7 +107,7 @@ const STORAGE_VERSION_KEY: &[u8] = b"storageVersion";
 const FIRST_STORAGE_VERSION: Version = Version { major: 3, minor: 6 };
 
 impl Cluster {
-    /// Restores members and versions from the backend.
+    /// Restores members and versions from the backend. `max_learners` is this member's configured limit of learners.
     ///
     /// # Errors
     /// Returns an error if the backend cannot be read or a row is damaged.
@@ -390,6 +390,7 @@ impl Cluster {
             return None;
         }
         let version = self.parsed_version()?;
+        // As in etcd, a new cluster starts at the minimum version before the real one is decided. That needs no change.
         if version == MIN_CLUSTER_VERSION {
             return None;
         }
@@ -412,7 +413,8 @@ impl Cluster {
         std::mem::replace(&mut self.storage_version, version.to_owned())
     }
 
-    /// Applies the start or the end of a downgrade.
+    /// Applies the start or the end of a downgrade, and stores it. `target` is the target version, and is ignored at
+    /// the end.
     pub(crate) fn apply_downgrade(&mut self, txn: &mut ApplyTxn, enabled: bool, target: &str) {
         let target = if enabled { target } else { "" };
         self.downgrade = Version::parse_target(target);

@@ -169,7 +169,7 @@ impl MemberComparison {
         }
     }
 
-    /// Takes the result of the last task, and returns the next one; `None` at the end of a self-check. `is_connected`
+    /// Handles the result of the last task, and returns the next one; `None` at the end of a self-check. `is_connected`
     /// says whether another member runs Quorate and is connected.
     pub fn next(
         &mut self,
@@ -204,6 +204,7 @@ impl MemberComparison {
             if leads(status) && !others.is_empty() {
                 return Some(ComparisonTask::AskDigests(others));
             }
+            // There is no member to ask, so the round is recorded as one without responses.
             check.handle_digests(now_ms, &[], &status.alarms());
         }
         Some(ComparisonTask::Wait(self.next_digests_ms - now_ms))
@@ -218,6 +219,7 @@ impl MemberComparison {
                 let Some(check) = &mut self.check else {
                     return;
                 };
+                // A comparison of states may also be requested on this member, even though all digests agree.
                 check.is_requested |= status.take_comparison_request();
                 let needs_states = check.handle_digests(now_ms, &responses, &alarms);
                 if needs_states {
@@ -230,6 +232,7 @@ impl MemberComparison {
                     self.phase = Phase::Captured(capture.index());
                 }
             }
+            // The capture entry was not applied, so this comparison is abandoned.
             (Phase::Capturing, _) => {}
             (Phase::Collecting(mut collection), TaskResult::Summaries(responses)) => {
                 collection.add(responses);
@@ -240,11 +243,14 @@ impl MemberComparison {
                 let wait = ComparisonTask::Wait(POLL_INTERVAL_MS);
                 self.tasks.push_back(wait);
             }
+            // The result of any other task, such as a wait or a report, leaves the phase as it was.
             (phase, _) => self.phase = phase,
         }
     }
 
-    /// Evaluates the collected summaries, and queues the report and the tasks that follow from its verdict.
+    /// Evaluates the collected summaries, and queues the report and the tasks that follow from its verdict: a diverged
+    /// member is stopped, and a difference without a majority raises the `CORRUPT` alarm. If the comparison has
+    /// resolved such an alarm, it is cleared.
     fn conclude(&mut self, now_ms: u64, collection: &Collection, status: &MemberStatus) {
         let own_id = status.member_id();
         let states = CapturedStates {

@@ -105,8 +105,9 @@ impl CorruptionMonitor {
     }
 }
 
-/// Evaluates the digests of members at one index. A majority of the cluster with equal digests is right. Without one,
-/// it is unknown which members are right. `members` is the size of the cluster.
+/// Evaluates the digests of members at one index. A majority of the cluster with equal digests is right, and the other
+/// members have diverged. Without a majority, returns `Unknown` with the members that differ from `own`, which is the
+/// id of this member. `members` is the size of the cluster.
 pub(crate) fn majority_verdict(
     own: MemberId,
     digests: &[(MemberId, u64)],

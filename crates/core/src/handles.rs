@@ -19,7 +19,8 @@ pub trait RequestQueue: Send + Sync {
     /// The caller must reject the submissions that remain in the vector with "too many requests". Never blocks.
     fn submit(&self, submissions: &mut Vec<Submission>);
 
-    /// Does the same with the author of each proposal among them, in their order, and empties `authors`.
+    /// Submits as `submit` does, together with the author of each proposal, in the order of the proposals. Empties
+    /// `authors`. This default discards the authors.
     #[doc(hidden)]
     fn submit_with_authors(
         &self,

@@ -157,7 +157,8 @@ impl Step<'_> {
         (change.id() == 0).then(|| change.r#type())
     }
 
-    /// Returns true if the entry has no client data. A compaction adds none, and members propose it on their own.
+    /// Returns true if the entry has no client data. A compaction adds none, and members propose it on their own. An
+    /// entry that cannot be decoded, or is unknown, counts as client data.
     pub(crate) fn is_blank(&self) -> bool {
         if self.is_change || self.data.is_empty() {
             return true;
@@ -195,6 +196,7 @@ impl Lineage {
     ) -> Self {
         // A WAL snapshot from a later term shows that a leader's entries were applied.
         let origin = origin.filter(|_| mark.term <= INITIAL_TERM);
+        // A stored lineage without an origin is discarded if one with the origin can be derived from the log.
         let stored = stored.filter(|stored| {
             let lacks_origin = stored.origin.is_none() && origin.is_some();
             stored.fits(mark, entries) && !lacks_origin
@@ -233,6 +235,7 @@ impl Lineage {
                 || entry_at(branch.first).is_some_and(|first| Step::from(first).id() == branch.id)
         };
         let has_last_entry = match self.index.cmp(&mark.index) {
+            // The lineage ends before the log begins, so only the order of the terms can be checked.
             std::cmp::Ordering::Less => self.term <= mark.term,
             std::cmp::Ordering::Equal => self.term == mark.term,
             std::cmp::Ordering::Greater => {
@@ -262,8 +265,8 @@ impl Lineage {
         }
     }
 
-    /// Adds the next entry, unless the lineage already covers it. Returns true if the entry begins a branch, which is then
-    /// dated with `now`.
+    /// Adds the next entry, unless the lineage already covers it. The entry either begins a branch or extends the
+    /// branch of its term, if there is one. Returns true if it begins a branch, which is then dated with `now`.
     pub(crate) fn record(&mut self, step: Step<'_>, now: impl FnOnce() -> Moment) -> bool {
         if step.index <= self.index {
             return false;
@@ -369,9 +372,11 @@ impl Lineage {
         *self != before
     }
 
-    /// Records the owner of `other` as a witness, if this lineage is incomplete and the two share a branch. Returns true if
-    /// the witness is new.
+    /// Records the owner of `other` as a witness, if this lineage is incomplete and the two share a branch. Returns
+    /// true if the witness is new. A witness is a member known to have had part of this history: if it later shows a
+    /// history that ends before that part, it has started over.
     pub(crate) fn add_witness(&mut self, other: &Self) -> bool {
+        // The set is bounded: when it is full, it starts again empty.
         if self.witnesses.len() == WITNESSES_MAX && !self.witnesses.contains(&other.owner) {
             self.witnesses.clear();
         }
@@ -381,7 +386,8 @@ impl Lineage {
         self.witnesses.insert(other.owner)
     }
 
-    /// Returns true if it can be told from a lineage that has begun anew.
+    /// Returns true if this lineage can be distinguished from one that has started over: it is complete or has a
+    /// witness.
     #[must_use]
     pub fn has_identity(&self) -> bool {
         self.is_whole || !self.witnesses.is_empty()
@@ -427,7 +433,8 @@ impl Lineage {
         })
     }
 
-    /// Returns whether both have the same entries up to the index `to`, if that is known.
+    /// Returns whether both lineages have the same entries up to the index `to`, by comparing the branches that both
+    /// know. Returns `None` if the known part of either begins after `to`.
     fn agrees_with(&self, other: &Self, to: u64) -> Option<bool> {
         if self.has_other_origin(other) {
             return Some(false);
@@ -457,13 +464,16 @@ impl Lineage {
         self.has_begun_anew_after(other) || other.has_begun_anew_after(self)
     }
 
-    /// Returns true if its owner was seen in the known part of `earlier`, and now has a whole lineage that ends before that.
+    /// Returns true if this lineage has started over after `earlier`: its owner was seen in the known part of
+    /// `earlier`, but now has a complete lineage that ends before that part. A lineage without a backup or a branch
+    /// does not count.
     fn has_begun_anew_after(&self, earlier: &Self) -> bool {
         let has_begun = self.is_whole && (self.is_restored() || !self.branches.is_empty());
         has_begun && self.index < earlier.known_from() && earlier.witnesses.contains(&self.owner)
     }
 
-    /// Returns whether raft may join the two, if that is known: one of them is the beginning of the other.
+    /// Returns whether one lineage is a prefix of the other, so that raft may replicate between their members. Returns
+    /// `None` if too little of them is known.
     #[must_use]
     pub fn is_in_line_with(&self, other: &Self) -> Option<bool> {
         match self.index.min(other.index) {
@@ -472,7 +482,8 @@ impl Lineage {
         }
     }
 
-    /// Returns the relation of what clients have written into this copy to another one.
+    /// Returns how the client writes in this copy relate to the `other` copy. A copy without any is contained in every
+    /// other.
     #[must_use]
     pub fn relation_to(&self, other: &Self) -> Relation {
         if self.is_blank {

@@ -36,7 +36,8 @@ impl RequestIds {
     }
 }
 
-/// Returns true if a member may have given this id to a request.
+/// Returns true if the member may have generated this request id. Request ids contain only 16 bits of the member id, so
+/// the answer can also be true for another member's request.
 pub(crate) fn is_request_of(member_id: u64, request_id: u64) -> bool {
     request_id >> SUFFIX_BITS == member_id & 0xffff
 }

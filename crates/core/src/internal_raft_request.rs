@@ -89,7 +89,8 @@ const KEY_WRITE_FIELDS: [u64; 3] = [4, 5, 6];
 /// Field of the old request id, which is not a request.
 const ID_FIELD: u64 = 1;
 
-/// Decodes the data of an entry.
+/// Decodes the data of an entry into the proposer's identity and the request. The content is `Unknown` if no field
+/// holds a request that this version knows.
 ///
 /// Decodes the request from its own bytes, as the API server did, and not as part of the whole message. So it accepts
 /// every request that any member accepted from a client.
@@ -112,7 +113,8 @@ pub(crate) fn decode(data: &Bytes) -> Result<Envelope, String> {
             let header = RequestHeader::decode(bytes).map_err(|e| e.to_string())?;
             envelope.identity = identity_of(header);
         } else if field == METHOD_FIELD {
-            // The other fields of a v2 request have the numbers of unrelated requests.
+            // This field shows that the entry is a v2 request. Its other fields have the numbers of unrelated v3
+            // requests, so the whole entry is decoded again as v2.
             envelope.content = match V2Request::decode(data) {
                 Some(V2Request::Attributes(r)) => {
                     Content::Request(Box::new(Request::ClusterMemberAttrSet(r)))

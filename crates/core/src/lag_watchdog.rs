@@ -33,7 +33,11 @@ impl LagWatchdog {
         }
     }
 
-    /// Makes one check, and returns true if the member is behind. It stays so until it applies a later entry in time.
+    /// Makes one check with the leader's commit index and this member's applied index. Returns true if the member is
+    /// behind.
+    ///
+    /// The watchdog waits for one commit index at a time. The member is behind once it has not applied that index for
+    /// `checks_max` checks. It stays behind until it applies a later awaited index in time, or catches up completely.
     pub fn check(&mut self, leader_committed: u64, applied: u64) -> bool {
         self.checks += 1;
         let has_applied_awaited = applied >= self.awaited.min(leader_committed);

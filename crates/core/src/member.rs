@@ -206,7 +206,8 @@ impl Member {
         )
     }
 
-    /// Does the same with optional features. The driver must then call [`Self::take_output`] after each input.
+    /// Starts a member as `new` does, with optional features. The driver must then call [`Self::take_output`] after
+    /// each input.
     #[doc(hidden)]
     pub fn with_options(
         config: Config,
@@ -227,6 +228,7 @@ impl Member {
         let hard_state = HardState {
             term: log.hard_state.term,
             vote: log.hard_state.vote,
+            // The WAL may lack the newest commit index, but every applied entry was committed.
             commit: log.hard_state.commit.max(applied.index),
             ..HardState::default()
         };
@@ -247,6 +249,7 @@ impl Member {
             backend: stores.backend.clone(),
             quota: quota.clone(),
         });
+        // Snapshots for followers are taken at the applied index.
         node.mut_store().set_snapshot_at(Some(EntryId {
             index: applied.index,
             term: applied.term,
@@ -313,8 +316,8 @@ impl Member {
         Ok(member)
     }
 
-    /// Finishes the start: sets the status, adds the peers, and applies the committed entries. A sole voter may
-    /// campaign at once.
+    /// Finishes the start: resumes an interrupted compaction, sets the status, adds the peers, checks the cluster
+    /// version, and applies the committed entries. A sole voter may campaign at once.
     fn start(&mut self) {
         self.record_required_versions();
         self.resume_compaction();
@@ -328,6 +331,7 @@ impl Member {
         self.compact_log();
         // Committed entries are applied first: raft starts no election while configuration changes are unapplied.
         self.process_ready();
+        // The first election is advanced when other members connect, and a single member has none to wait for.
         if self.stores.cluster.members().count() == 1 {
             self.election_advance_until_ms = None;
         }
@@ -361,7 +365,8 @@ impl Member {
         } else {
             index
         };
-        // A member that has lost data must not send its digest, because members that still have the data could stop.
+        // A member that has found out that it lost data must not report its digest: the difference could stop members
+        // that still have the data.
         let digest = self.digest_at(index);
         let digest = digest.filter(|_| !self.data_loss.is_failure_scheduled());
         self.reply(token, SubmitResult::Digest { index, digest });
@@ -382,7 +387,8 @@ impl Member {
         &self.stores
     }
 
-    /// Returns the actions that arose since the last call.
+    /// Returns the actions that arose since the last call. The release of WAL segments is limited to those that no open
+    /// feed needs any more.
     pub fn take_actions(&mut self) -> Actions {
         let mut actions = std::mem::take(&mut self.actions);
         // The same snapshot may have arrived again, and raft may have accepted it. Its files are then still needed.
@@ -392,7 +398,8 @@ impl Member {
         actions
     }
 
-    /// Sets the clock, which never goes back. Call it before the other `handle_*` methods if time has passed.
+    /// Sets the clock, which never goes back. A leader that finds that its process was paused starts to confirm its
+    /// leadership. Call it before the other `handle_*` methods if time has passed.
     pub fn handle_time(&mut self, now_ms: u64) {
         self.now_ms = self.now_ms.max(now_ms);
         self.detect_pause();
@@ -400,12 +407,17 @@ impl Member {
 
     /// Sets the clock to the monotonic `now_ms`, ticks raft, and runs the periodic work: timeouts, lease expiry,
     /// version and quota checks, flushes and snapshots.
+    ///
+    /// While the member resumes from a pause of its process, no caller times out: its response may be among the
+    /// messages that are not processed yet.
     pub fn handle_tick(&mut self, now_ms: u64) {
         self.handle_time(now_ms);
+        // A suspended member has lost the path to its files. It does not tick raft, and only ends requests and flushes.
         if self.is_suspended() {
             self.expire_callers();
             return self.flush_when_due();
         }
+        // Checks that may stop this member: an unreadable database, evidence of lost data, or no leader in time.
         self.fail_if_database_unreadable();
         self.judge_ignored_members();
         self.run_scheduled_failure();
@@ -413,6 +425,7 @@ impl Member {
         if self.has_failed() {
             return;
         }
+        // Raft's clock, together with the handling of pauses, elections and leader transfers.
         self.record_tick();
         self.give_up_silent_leader();
         self.repeat_early_campaign();
@@ -420,8 +433,10 @@ impl Member {
         self.replace_silent_leader();
         self.advance_first_election();
         self.resend_timeout_now();
+        // Reports for the other members: this member's health, and the exchange of lineage summaries.
         self.publish_condition();
         self.ask_peers();
+        // A leader transfers its leadership if it is unfit, or if another member has a higher priority.
         if self.hands_over {
             self.transfer_when_stalled();
             self.transfer_when_damaged();
@@ -468,7 +483,9 @@ impl Member {
         self.feeds.stop();
     }
 
-    /// Copies term, leader and log indexes from raft to the status that other threads read.
+    /// Copies term, leader and log indexes from raft to the status that other threads read. Also publishes whether
+    /// local reads are linearizable without a ReadIndex request, whether a long write runs, and whether the log in
+    /// memory is large.
     fn update_raft_status(&self) {
         let raft = &self.node.raft;
         let log = &raft.raft_log;
@@ -478,7 +495,8 @@ impl Member {
             log.last_index(),
             log.committed,
         );
-        // Learners may already have applied entries that this member may not apply yet.
+        // While applying is blocked, a learner may have applied and acknowledged entries that this member has not
+        // applied yet. A local read would then be stale, even on the only voter.
         let may_lag = self.is_waiting_for_disk()
             || (self.long_writes.is_running() && !self.is_single_member());
         let reads_need_no_index = self.is_caught_up_leader() && self.is_sole_voter() && !may_lag;

@@ -196,6 +196,7 @@ impl Storage for MemoryLog {
         ))
     }
 
+    /// Returns the entries in `low..high`, as many as fit into `max_size` bytes, but at least one.
     fn entries(
         &self,
         low: u64,
@@ -244,7 +245,8 @@ impl Storage for MemoryLog {
         Ok(self.last().index)
     }
 
-    /// Returns the position and configuration of the current stores. The sender adds the data.
+    /// Returns the position and configuration of the current stores. The sender adds the data. No snapshot is available
+    /// while a batch is being applied, or before the entry at `request_index` is; raft then tries again later.
     fn snapshot(&self, request_index: u64, _to: u64) -> raft::Result<Snapshot> {
         let Some(at) = self
             .snapshot_at

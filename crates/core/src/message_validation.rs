@@ -145,7 +145,8 @@ fn check_proposed(entries: &[Entry]) -> Result<(), RejectReason> {
     Ok(())
 }
 
-/// Checks that the entries directly follow the message's index, without gaps, and that their terms do not decrease.
+/// Checks that the entries directly follow the message's index, without gaps, and that their terms neither decrease nor
+/// exceed `term`, which is that of the message.
 fn check_appended(message: &Message, term: u64) -> Result<(), RejectReason> {
     let mut index = message.index.unwrap_or(0);
     let mut previous_term = message.log_term.unwrap_or(0);

@@ -299,7 +299,7 @@ impl MemberMetrics {
             .observe(took_ns);
     }
 
-    /// Records an applied request, its duration and its operations.
+    /// Records an applied request: its duration and, if it succeeded, its operations on keys and leases.
     pub(crate) fn record_applied(
         &self,
         request: &Request,

@@ -31,7 +31,7 @@ impl PromotionMetrics {
     }
 
     /// Counts a promotion that failed, in the member or before it was submitted, by its reason. `NotLeader` is not
-    /// counted.
+    /// counted, because the request goes to the leader next, which counts it.
     pub fn record_failure(&self, error: &Error) {
         if matches!(error, Error::NotLeader { .. }) {
             return;

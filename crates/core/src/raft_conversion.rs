@@ -112,8 +112,8 @@ impl Cluster {
     }
 }
 
-/// Serializes a configuration as etcd stores it in the `meta` table. Empty lists are omitted. The order matters,
-/// because `Hash` covers this row.
+/// Serializes a configuration as etcd stores it in the `meta` table. Empty lists are omitted. The order of the fields
+/// must be etcd's, because the `Hash` RPC covers this row.
 pub(crate) fn conf_state_json(conf: &ConfState) -> String {
     let mut json = String::from("{");
     for (name, ids) in [

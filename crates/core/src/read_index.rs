@@ -171,7 +171,8 @@ impl ReadIndexQueue {
         self.current.is_some()
     }
 
-    /// Removes and returns the callers whose deadline is over.
+    /// Removes and returns the callers whose deadline is over. An unanswered batch without callers is dropped, so that
+    /// the next one can start.
     pub(crate) fn expire(&mut self, now_ms: u64) -> Vec<WaitingRead> {
         let mut expired = Vec::new();
         let mut remove_expired = |waiting: &mut Vec<WaitingRead>| {

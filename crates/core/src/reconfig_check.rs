@@ -68,6 +68,7 @@ impl ReconfigState<'_> {
             MemberChange::Add { is_learner, .. } => self.may_add(*is_learner),
             MemberChange::Remove { id } => self.may_remove(*id),
             MemberChange::Promote { .. } => {
+                // A promotion adds one voter, which has already started as a learner.
                 let (voters, started) = self.voters_without(None);
                 check_enough_started(voters + 1, started + 1)
             }
@@ -75,7 +76,8 @@ impl ReconfigState<'_> {
         }
     }
 
-    /// Returns the log event for a change that [`Self::check`] rejected.
+    /// Returns the log event for a change that [`Self::check`] rejected with `error`. `unix_s` is the time from which
+    /// the id of a new member is computed.
     pub(crate) fn rejection_event(
         &self,
         change: &MemberChange,
@@ -109,11 +111,13 @@ impl ReconfigState<'_> {
     /// Checks that enough voters have started and are connected to keep a quorum after a member is added.
     fn may_add(&self, is_learner: bool) -> Result<(), Error> {
         let (voters, started) = self.voters_without(None);
-        // A cluster that is rebuilt after a loss has one started voter.
+        // A cluster with one voter may always grow, although the new voter has not started. That is how a cluster is
+        // rebuilt after a loss.
         let is_rebuilt = started == 1 && voters == 1;
         if !is_learner && !is_rebuilt {
             check_enough_started(voters + 1, started)?;
         }
+        // The quorum of `voters + 1`. It is required even if the new member is a learner.
         let quorum_after = voters.div_ceil(2) + 1;
         if voters == 1 || self.connected_voters() >= quorum_after {
             Ok(())
@@ -178,7 +182,8 @@ fn check_enough_started(voters: usize, started: usize) -> Result<(), Error> {
     }
 }
 
-/// Converts a member change to the configuration change for the log. Returns it with the id of the changed member.
+/// Converts a member change to the configuration change for the log. Returns it with the id of the changed member. The
+/// id of a new member is computed from its peer URLs and `unix_s`, the current time.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/server.go AddMember and the functions after it.
 pub(crate) fn to_conf_change(

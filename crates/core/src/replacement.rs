@@ -13,7 +13,8 @@ pub enum ReplacementStep {
 /// Returns the remaining steps to replace the member `old` with `new`. `old` is `None` once it is removed, and `new` is `None`
 /// until it is added. `is_alive` is true if `old` still runs.
 ///
-/// A dead voter is removed first, because adding its successor would raise the quorum while it cannot vote.
+/// A running voter stays until its successor is promoted. A dead voter is removed first, because adding its successor
+/// would raise the quorum while it cannot vote.
 #[doc(hidden)]
 #[must_use]
 pub fn replacement_steps(

@@ -93,7 +93,9 @@ impl StateCheck {
         }
     }
 
-    /// Handles the digests of one round and the current alarms. Returns true if the leader must compare the states now.
+    /// Handles the digests of one round and the current alarms. Returns true if the leader must compare the states now:
+    /// a digest differs, an alarm from before this member's start needs checking, or a comparison was requested.
+    /// Comparisons are separated by growing pauses, and need at least one other member that has responded.
     pub(crate) fn handle_digests(
         &mut self,
         now_ms: u64,
@@ -134,7 +136,8 @@ impl StateCheck {
         cleared_until.is_none_or(|cleared_index| index > *cleared_index)
     }
 
-    /// Takes the result of a comparison, and returns what the leader must do.
+    /// Handles the captured states of a comparison, and returns what the leader must do. Also sets the earliest time of
+    /// the next comparison, in proportion to the duration of this one.
     pub(crate) fn handle_states(&mut self, now_ms: u64, states: CapturedStates<'_>) -> Conclusion {
         self.next_ms = now_ms + PAUSE_RATIO_MIN * now_ms.saturating_sub(self.started_ms);
         let is_member = |id: &MemberId| states.members.iter().any(|m| m.id == id.0);
@@ -149,7 +152,8 @@ impl StateCheck {
         Conclusion {
             ends_alarm: states.has_agreeing_majority() && states.differing_ids().next().is_none(),
             verdict: match verdict {
-                // A member that was behind may still give one side the majority.
+                // A difference without a majority counts only if the next comparison confirms it, because a member that
+                // was behind may still give one side the majority. Until then the verdict is `Agreed`.
                 Verdict::Unknown(_) => confirmed.unwrap_or_default(),
                 proven => proven,
             },

@@ -75,7 +75,8 @@ impl StateCapture {
         })
     }
 
-    /// Captures the state of `stores` if `request`, from the entry at `index`, asks for that.
+    /// Captures the state of `stores` if `request`, from the entry at `index`, asks for that. The leases are sorted by
+    /// id, because a leader lists them in another order than its followers.
     pub(crate) fn if_requested(request: &Request, index: u64, stores: &Stores) -> Option<Self> {
         if *request != Self::request() {
             return None;
@@ -125,6 +126,7 @@ impl StateCapture {
             ..pb::RangeRequest::default()
         };
         for mut cursor in reader.pin_range(&all, ReadLimit::NONE)?.cursors() {
+            // A cursor has a summary once it has returned all of its keys.
             while cursor.summary().is_none() {
                 for kv in cursor.next_kvs(step_bytes)? {
                     summary.keys.add(&kv);
@@ -136,7 +138,8 @@ impl StateCapture {
     }
 }
 
-/// Returns the part for the state of authentication, the users with their roles, and the roles with their permissions.
+/// Returns the checksum of the state of authentication, the users with their roles, and the roles with their
+/// permissions. Its count is the number of users and roles.
 fn users_of(auth: &AuthStore) -> Part {
     let mut part = Part::default();
     let users = auth.user_list();
@@ -149,7 +152,7 @@ fn users_of(auth: &AuthStore) -> Part {
     }
     for role in &roles {
         part.add(role.as_bytes());
-        // The order of permissions with the same key depends on the version of etcd that has sorted them.
+        // Permissions are sorted here, because versions of etcd store those with the same key in different orders.
         let permissions = auth.role_get(role).unwrap_or_default();
         let mut encoded: Vec<_> = permissions.iter().map(|p| p.encode_to_vec()).collect();
         encoded.sort_unstable();

@@ -69,7 +69,8 @@ impl Stores {
         Ok(())
     }
 
-    /// Rejects a request that its user may not make. Returns `None` if its leases have more keys to check than the meter allows.
+    /// Checks that the user may make the request, and returns the result. Returns `None` if the request's leases have
+    /// more keys to check than the meter allows.
     pub(crate) fn check_auth(
         &self,
         meter: &WorkMeter,

@@ -117,6 +117,7 @@ struct Store {
 }
 
 impl Store {
+    /// Creates the store with etcd's two top directories: `/0` for cluster data, and `/1` for the keys of clients.
     fn new() -> Self {
         let mut store = Self {
             root: Node::directory("/", 0),
@@ -129,7 +130,8 @@ impl Store {
         store
     }
 
-    /// Returns the node at a path. Creates it and the directories above it if needed.
+    /// Returns the node at a path. Creates it and the directories above it if needed, with `index` as their write
+    /// index.
     fn node(&mut self, path: &str, index: usize) -> &mut Node {
         let mut node = &mut self.root;
         // The prefixes of `/a/b/c` are `/a`, `/a/b` and the path itself.

@@ -20,15 +20,19 @@ pub(crate) fn decide_cluster_version(
     members: &[(MemberId, Option<Version>)],
 ) -> Option<Version> {
     let lowest = lowest(members);
+    // The first cluster version is the lowest version of the members, or the minimum while one of them is unknown.
     let Some(cluster) = cluster else {
         return Some(lowest.unwrap_or(MIN_CLUSTER_VERSION));
     };
     let lowest = lowest?;
+    // A downgrade lowers the version to its target, if both the cluster and its oldest member are one minor version
+    // above it.
     if let Some(target) = downgrade {
         let is_reachable =
             cluster.previous_minor() == Some(target) && lowest.previous_minor() == Some(target);
         return (target != cluster && is_reachable).then_some(target);
     }
+    // Otherwise the version only rises, once all members run a higher minor version.
     (cluster.major == lowest.major && cluster < lowest).then_some(lowest)
 }
 

@@ -126,7 +126,8 @@ impl Waiters {
     /// Adds a waiter under the request id in `deadline`. It expires at that deadline.
     pub(crate) fn register(&mut self, deadline: Deadline, waiter: Waiter) {
         self.register_without_deadline(deadline.id, waiter);
-        // A caller that has already waited for something else has an earlier deadline than new ones.
+        // New deadlines are usually the latest. But a caller that has already waited for something else keeps its
+        // earlier deadline, which must be inserted in order.
         let earlier = |other: &Deadline| other.ends_ms <= deadline.ends_ms;
         if self.deadlines.back().is_none_or(earlier) {
             return self.deadlines.push_back(deadline);
@@ -156,6 +157,7 @@ impl Waiters {
     /// id. So it returns `None` if the waiter is for a member change, or for a client's request with other data.
     pub(crate) fn take_for_entry(&mut self, id: u64, entry: &Bytes) -> Option<Waiter> {
         let is_match = match self.by_id.get(&id)? {
+            // Comparing the addresses first saves comparing the bytes if the entry still shares the waiter's buffer.
             Waiter::Client { data, .. } => data.as_ptr() == entry.as_ptr() || data == entry,
             Waiter::Change { .. } => false,
             _ => true,
@@ -209,7 +211,8 @@ impl Waiters {
         Some((id, data.clone()))
     }
 
-    /// Binds the requests to `term` if all are writes of clients. Otherwise returns false, and binds none.
+    /// Binds the requests to `term` if all are writes of clients, and returns true. Otherwise returns false, and binds
+    /// none. A bound write can enter the log only in that term, so it can safely be proposed again if it has not.
     pub(crate) fn bind_all(&mut self, ids: impl Iterator<Item = u64> + Clone, term: u64) -> bool {
         for id in ids.clone() {
             if !self.set_bound_term(id, Some(term)) {
@@ -276,6 +279,7 @@ impl Waiters {
     pub(crate) fn expire(&mut self, now_ms: u64) -> Vec<(Deadline, Waiter)> {
         let mut expired = Vec::new();
         while let Some(first) = self.deadlines.front().copied() {
+            // Deadlines stay queued after their waiter has got its result. They are discarded here.
             let answered = !self.by_id.contains_key(&first.id);
             if !answered && first.ends_ms > now_ms {
                 break;

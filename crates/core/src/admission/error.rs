@@ -38,7 +38,8 @@ impl From<AdmissionError> for Error {
     }
 }
 
-/// Returns true if a proposal with this result was applied, with or without an error.
+/// Returns true if a proposal with this result was applied, with or without an error. The listed errors arise outside
+/// the log: the proposal was rejected before it got there, or the member stopped waiting for it.
 pub(super) fn has_passed_log(outcome: &SubmitResult) -> bool {
     !matches!(
         outcome,

@@ -68,6 +68,8 @@ impl<V: Default> FairQueue<V> {
         if flow.position.is_none() {
             // A flow earns no credit for the time in which it was idle.
             flow.served = flow.served.max(self.virtual_time);
+            // A flow is light if it is less than half a turn ahead of the virtual time. Its `start` is `None`, which
+            // sorts before all other flows, and its turn lasts only for the rest of that half.
             let light_end = self.virtual_time + turn_cost.div_ceil(2);
             let is_light = flow.served < light_end;
             let start = if is_light { None } else { Some(flow.served) };
@@ -116,6 +118,7 @@ impl<V: Default> FairQueue<V> {
     /// flows that have got less.
     pub fn charge(&mut self, key: u64, cost: u64) {
         let turn_cost = self.turn_cost();
+        // The virtual time follows the start of the current turn. The turn of a light flow does not advance it.
         if let Some((first, _)) = self.order.first_key_value()
             && let Some(turn_start) = first.start
         {

@@ -42,8 +42,10 @@ impl AdmissionLimits {
         }
     }
 
-    /// Returns the limits for one of `queues` queues that share a budget of `bytes` for their waiting calls. All calls in
-    /// progress are limited to a sixth of it, because the raft loop refuses writes once that much waits for a flush.
+    /// Returns the limits for one of `queues` queues that share a budget of `bytes` for their waiting calls. All calls
+    /// in progress are limited to a sixth of it, because the raft loop refuses writes once that much waits for a flush.
+    /// `backlog_max` becomes a limit for all queues together, as each queue also counts the waiting calls of the
+    /// others.
     #[doc(hidden)]
     #[must_use]
     pub fn shared_within(self, queues: usize, bytes: u64) -> Self {

@@ -63,8 +63,8 @@ impl Window {
         round.is_complete |= admitted_us >= round.started_us;
     }
 
-    /// Resizes the window if the current round of measuring is over. `busy_us` is the time that the raft loop has
-    /// worked since its start.
+    /// Resizes the window and updates the usual latency if the current round of measuring is over. `busy_us` is the
+    /// time that the raft loop has worked since its start.
     pub(super) fn adjust(&mut self, now_us: u64, busy_us: u64, limits: &AdmissionLimits) {
         let length_us = now_us - self.round.started_us;
         if !self.round.is_complete || length_us < ROUND_MIN_US {

@@ -78,18 +78,22 @@ impl Timekeeper {
         }
     }
 
-    /// Takes the news that the member has lacked entries since before its start: from a time in milliseconds since 1970.
+    /// Handles a start at which the member has lacked entries since `since_ms`, in milliseconds since 1970. Its marks
+    /// are late until a linearizable read succeeds.
     pub fn handle_late_start(&mut self, since_ms: u64) {
         self.needs_read = true;
         self.late_start_ms = Some(since_ms);
     }
 
-    /// Records the member's state in `times`. Without a late start, the member must be up to date at the first call.
+    /// Records the member's state in `times`: adds a mark, which is in time or late as the table of this module says,
+    /// and updates the time up to which `times` is complete. Without a late start, the member must be up to date at the
+    /// first call.
     ///
     /// Returns true if the caller must begin a linearizable read, and pass its result to [`Self::handle_read`].
     pub fn observe(&mut self, times: &mut AppliedTimes, seen: Observation) -> bool {
         let now_ms = seen.now_ms;
         let unix_ms = seen.applied.time_ms;
+        // The offset between the wall clock and the monotonic clock changes only if the wall clock jumps.
         let offset_ms = unix_ms.wrapping_sub(now_ms).cast_signed();
         match self.offset_ms.replace(offset_ms) {
             None => self.complete_ms = now_ms,
@@ -98,6 +102,7 @@ impl Timekeeper {
             }
             Some(_) => {}
         }
+        // The only voter commits all entries itself, so it cannot lack any.
         if seen.contact == Contact::Alone {
             self.needs_read = false;
             self.complete_ms = now_ms;
@@ -115,6 +120,7 @@ impl Timekeeper {
             lacking_since_ms = lacking_since_ms.min(late_start_ms);
         }
 
+        // After a jump of the clock, marks are late up to and including the first one with a new revision.
         let late_since_ms = if let Some((jump_ms, jump_revision)) = self.jump {
             if jump_revision < seen.applied.revision {
                 self.jump = None;
@@ -155,7 +161,8 @@ impl Timekeeper {
         self.read_ms = None;
     }
 
-    /// Takes the news that the member may have lacked entries since a time. Call it before these are observed.
+    /// Records that the member may have lacked entries since `since_ms`, on the monotonic clock. Call it before these
+    /// entries are observed.
     #[doc(hidden)]
     pub fn handle_missed_entries(&mut self, since_ms: u64) {
         self.complete_ms = self.complete_ms.min(since_ms);
@@ -179,6 +186,7 @@ impl Timekeeper {
     fn follow(&mut self, seen: Observation) {
         let (latest, margin_ms) = match seen.contact {
             Contact::None | Contact::Alone => return,
+            // A leader may have been replaced without knowing it, so its own commit index counts with a margin.
             Contact::Leads(committed) => ((committed, seen.now_ms), 2 * self.election_ms),
             Contact::Follows(committed, heard_ms) => ((committed, heard_ms), 0),
         };

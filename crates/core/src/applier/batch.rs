@@ -181,7 +181,8 @@ impl ApplyBatch {
         (self.effects, storage_version)
     }
 
-    /// Executes the request of a normal entry, after decoding it unless it was `kept`.
+    /// Executes the request of a normal entry, after decoding it unless it was `kept`. If the work meter interrupts the
+    /// request, returns it as a `LongWrite`, with all that another thread needs to continue it.
     fn execute_request<'a>(
         &mut self,
         stores: &mut Stores,
@@ -212,6 +213,7 @@ impl ApplyBatch {
             quota: local.quota,
             index,
             now_ms: local.now_ms,
+            // The cluster version is looked up only for a checkpoint, the only request that needs this flag.
             persist_checkpoints: local.lease_checkpoint
                 || (is_checkpoint && stores.stores_checkpoints()),
             response_limit: local.response_limit,
@@ -293,7 +295,8 @@ pub(super) fn entry_work(entry: &Entry) -> usize {
 }
 
 impl EntryOutcome<'_> {
-    /// Returns the work for this entry that no meter has counted, because it cannot be interrupted.
+    /// Returns the work for this entry that no meter has counted, because it cannot be interrupted. A successful auth
+    /// request costs extra, plus one unit for each name or permission in its response.
     pub(crate) fn unmetered_work(&self, entry: &Entry) -> usize {
         let Self::Request(_, Ok(ApplyResult::Auth { answer, .. })) = self else {
             return entry_work(entry);
@@ -314,7 +317,8 @@ impl EntryOutcome<'_> {
         }
     }
 
-    /// Returns true if the entry was rejected for a reason that is the same on every member.
+    /// Returns true if the entry was rejected for a reason that is the same on every member. Only such a rejection may
+    /// enter the digest, which members compare.
     fn is_rejected_everywhere(&self) -> bool {
         match self {
             Self::Empty | Self::NoOp | Self::LongWrite(_) | Self::Request(_, Ok(_)) => false,

@@ -89,7 +89,8 @@ pub(super) fn leases_of(request: &Request) -> BTreeSet<LeaseId> {
 }
 
 impl LongWrite {
-    /// Returns the job for the interrupted step of this write of `entry`. All earlier entries must be published.
+    /// Returns the job for the interrupted step of this write of `entry`: the permission check if it has no result yet,
+    /// otherwise the write itself, followed by `read_ahead`. All earlier entries must be published.
     pub(crate) fn into_job(
         self,
         stores: &Stores,
@@ -141,6 +142,7 @@ impl LongWrite {
             }
             Request::LeaseRevoke(r) => {
                 // Only a lease with keys is interrupted, so it exists.
+                // The keys are sorted, so that every member deletes them in the same order.
                 let mut keys = self.leases[&LeaseId(r.id)].keys();
                 keys.sort_unstable();
                 KeysWritten::Revoke {
@@ -198,6 +200,9 @@ impl LongWriteJob {
 
 impl LongWriteResult {
     /// Detaches as many deleted keys from their leases as `work_max` allows, but at least one. Returns true if more are left.
+    ///
+    /// This spreads the lessor's part of a large deletion over several turns of the raft loop. The detached keys are
+    /// removed from the result, so that they are not detached again when the entry is finished.
     pub(crate) fn detach_some(&mut self, lessor: &mut Lessor, work_max: usize) -> bool {
         let Some(progress) = &mut self.progress else {
             return false;

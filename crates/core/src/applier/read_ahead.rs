@@ -34,7 +34,8 @@ impl ReadAhead {
         }
     }
 
-    /// Reads until the work is spent. Returns the index of the last finished entry, or 0.
+    /// Loads the values that the entries will need into the cache, until `work_max` is spent. Returns the index of the
+    /// last finished entry, or 0.
     pub(super) fn run(self, kv: &Store, txn: &ApplyTxn) -> u64 {
         let meter = WorkMeter::new(self.work_max);
         let mut finished = 0;

@@ -57,6 +57,7 @@ impl Stores {
         progress: &mut Progress,
         effects: &mut Effects,
     ) -> Result<ApplyResult, Error> {
+        // Requests about the cluster itself come from members, and skip all checks.
         match request {
             Request::ClusterVersionSet(r) => {
                 self.cluster.apply_version(txn, &r.ver);
@@ -78,6 +79,7 @@ impl Stores {
         self.check_alarms(request)?;
         let permission = match progress.permission.take() {
             Some(checked_by_job) => checked_by_job,
+            // `check_auth` returns `None` if the meter has interrupted it.
             None => self
                 .check_auth(ctx.meter, identity, request)
                 .ok_or(quorate_mvcc::Error::Interrupted)?,
@@ -87,6 +89,7 @@ impl Stores {
         let cost = quota::cost(request);
         let fits = cost == 0 || ctx.quota.check_room(cost);
         let applied = match progress.written.take().map(|written| *written) {
+            // A long write has already run on a fork of the store, on another thread. Its changes are adopted here.
             Some((fork, result)) => {
                 self.kv.join(fork);
                 self.finish_write(txn, result?, effects)
@@ -102,7 +105,8 @@ impl Stores {
         }
     }
 
-    /// Executes a request that has passed the checks of alarms and permissions.
+    /// Executes a request that has passed the checks of alarms and permissions. `partial_txn` holds the progress of a
+    /// transaction that the meter has interrupted.
     fn apply_to_backend(
         &mut self,
         txn: &mut ApplyTxn,
@@ -152,8 +156,10 @@ impl Stores {
             }
             Request::Alarm(r) => {
                 effects.alarms_index.get_or_insert(ctx.index);
+                // One special alarm request makes every member capture its state at this index, for a comparison.
                 let capture = StateCapture::if_requested(request, ctx.index, self);
                 effects.state_capture = capture.or(effects.state_capture);
+                // The change is logged only if the request has really raised or cleared an alarm.
                 let count_before = self.alarm_list().len();
                 let selected = self.alarms.apply(txn, r);
                 let count_after = self.alarm_list().len();
@@ -176,7 +182,8 @@ impl Stores {
         })
     }
 
-    /// Revokes a lease and deletes its keys.
+    /// Revokes a lease and deletes its keys. The work for all keys is charged first, so that an interruption by the
+    /// meter leaves everything unchanged.
     fn revoke(
         &mut self,
         txn: &mut ApplyTxn,
@@ -198,7 +205,8 @@ impl Stores {
         )
     }
 
-    /// Passes the changes of keys to the lessor, and returns the result of their request.
+    /// Passes the changes of keys to the lessor, and returns the result of their request. For a revocation, whose keys
+    /// are deleted by now, removes the lease itself and records that in `effects`.
     fn finish_write(
         &mut self,
         txn: &mut ApplyTxn,

@@ -56,7 +56,8 @@ struct FeedDigests {
 }
 
 impl Subscriptions {
-    /// Opens a feed that needs the entries from `first` on.
+    /// Opens a feed that needs the entries from `first` on. `applied` is the member's applied index. The feed ends once
+    /// its reader lacks more than `lag_bytes_max` of the entries after that index.
     pub(crate) fn open(
         &mut self,
         first: u64,
@@ -91,8 +92,9 @@ impl Subscriptions {
         }
     }
 
-    /// Records that a reader needs only the entries from `first` on. A feed that has ended begins anew if `first` has
-    /// advanced. Ignores a feed that is not open.
+    /// Records that a reader needs only the entries from `first` on. A feed that has ended becomes active again if
+    /// `first` has advanced; its lag then counts from `applied`, the member's applied index. Ignores a feed that is not
+    /// open.
     pub(crate) fn keep_from(&mut self, id: FeedId, first: u64, applied: u64) {
         let Some(subscription) = self.open.get_mut(&id) else {
             return;
@@ -151,7 +153,8 @@ impl Subscriptions {
         digest::known(digest)
     }
 
-    /// Ends the feeds that are further behind than their limit, or than `room_bytes`.
+    /// Ends the feeds that are further behind than their limit, or than `room_bytes`, the disk space that feeds may
+    /// use.
     pub(crate) fn end_lagging(&mut self, room_bytes: u64) {
         for subscription in self.open.values_mut() {
             let lag_bytes_max = subscription.lag_bytes_max.min(room_bytes);
@@ -164,7 +167,8 @@ impl Subscriptions {
         self.forget_unneeded();
     }
 
-    /// Ends the feeds that need an entry which the installed snapshot at `index` covers.
+    /// Ends the feeds that need an entry which the installed snapshot at `index` covers. Drops the recorded digests,
+    /// because they must be of consecutive entries.
     pub(crate) fn skip_to(&mut self, index: u64) {
         for subscription in self.open.values_mut().filter(|s| s.next <= index) {
             let index = subscription.next;
@@ -222,6 +226,7 @@ impl Subscription {
 }
 
 impl FeedDigests {
+    /// Appends the digest of the next applied entry, whose size in the WAL is `bytes`.
     fn push(&mut self, applied: Applied, bytes: u64) {
         if self.entries.is_empty() {
             self.first = applied.index;
@@ -230,6 +235,7 @@ impl FeedDigests {
         self.total_bytes += bytes;
     }
 
+    /// Returns the digest after the entry at `index`, and the total size of the entries recorded before it.
     fn get(&self, index: u64) -> Option<(u64, u64)> {
         let offset = usize::try_from(index.checked_sub(self.first)?).ok()?;
         self.entries.get(offset).copied()

@@ -21,7 +21,8 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// Returns the fingerprint of a database without unflushed changes.
+    /// Returns the fingerprint of a database without unflushed changes. It hashes the newest revision with its record,
+    /// and the keys of all leases, users and roles.
     ///
     /// # Errors
     /// The database cannot be read.
@@ -64,6 +65,7 @@ impl Origin {
         self.id == 0
     }
 
+    /// Returns a branch without entries that stands for this origin in reports. Its first index is 0.
     pub(super) fn as_branch(self) -> Branch {
         let begun = Moment {
             revision: self.revision,

@@ -41,7 +41,8 @@ impl LineageSummary {
         later.filter(|entry| !Step::from(*entry).is_blank()).count()
     }
 
-    /// Describes the copy to a person who must choose between it and the `other` lineage.
+    /// Describes the copy to an operator who must choose between it and the `other` lineage. The text gives its
+    /// revision and last entry, and the first branch that `other` lacks, if there is one.
     #[must_use]
     pub fn describe(&self, other: &Lineage) -> String {
         let revision = self.revision;

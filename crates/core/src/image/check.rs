@@ -36,7 +36,7 @@ pub fn check_image(image: &ImageReader) -> Result<SnapshotInfo, ImageError> {
     check_rows(image)
 }
 
-/// Reads and checks all rows.
+/// Reads and checks all rows, and returns their summary.
 pub(super) fn check_rows(source: &dyn RowSource) -> Result<SnapshotInfo, ImageError> {
     let mut info = SnapshotInfo::default();
     for table in source.tables()? {
@@ -49,7 +49,7 @@ pub(super) fn check_rows(source: &dyn RowSource) -> Result<SnapshotInfo, ImageEr
 }
 
 impl SnapshotInfo {
-    /// Checks a row and adds it to the summary.
+    /// Checks that a row can be decoded as its table requires, and adds it to the summary. Rows must come in key order.
     pub(super) fn add_row(
         &mut self,
         table: Table,
@@ -65,7 +65,8 @@ impl SnapshotInfo {
             Table::Key => {
                 let (revision, _) =
                     Revision::from_table_key(key).ok_or_else(|| damaged("not a revision"))?;
-                // One revision with and without a tombstone mark would be two rows.
+                // Revisions must strictly ascend. The order of keys does not ensure that, because a revision with and
+                // without the tombstone mark has two different keys.
                 if self.revision >= revision && self.revision != Revision::default() {
                     return Err(damaged("out of order"));
                 }
@@ -90,7 +91,8 @@ impl SnapshotInfo {
         }
     }
 
-    /// Checks a row of the `meta` table. Puts the consistent index and the term into the summary.
+    /// Checks a row of the `meta` table, and rejects a storage version that is newer than this release supports. Puts
+    /// the consistent index and the term into the summary.
     fn check_meta(&mut self, key: &[u8], value: &[u8]) -> Result<(), ImageError> {
         let damaged = |what| ImageError::Row {
             bucket: Table::Meta.name().to_owned(),

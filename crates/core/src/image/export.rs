@@ -109,6 +109,8 @@ impl RowSink for LayoutSink<'_> {
         RowSink::row(self.0, key, value)
     }
 
+    /// Measures the next rows of the revision table without reading large values. `head` is a record that may lack its
+    /// value, and `len` is the length of the whole record.
     fn revisions(
         &mut self,
         txn: &ReadTxn,
@@ -321,6 +323,7 @@ impl TableCursor {
         Self::new(true, STEP_ROWS)
     }
 
+    /// Creates a cursor at the first table. `digest` is true if the rows should include the running digest.
     fn new(digest: bool, step_rows: usize) -> Self {
         Self {
             step_rows,
@@ -377,6 +380,9 @@ impl TableCursor {
     }
 
     /// Passes the next rows of a table other than the revision table to the sink. Returns true if it may have more.
+    ///
+    /// In the `meta` table, the row with the running digest is inserted at its place in key order: before the first
+    /// larger key, or else at the end.
     fn step_other_table(
         &mut self,
         table: Table,

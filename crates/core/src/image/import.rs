@@ -101,7 +101,8 @@ pub fn import_image_through(
     import_image_with(image, backend, import, pipeline)
 }
 
-/// Does the same as `import_image`, but moves the rows through `pipeline`.
+/// Fills a new backend with the checked rows of `image`, which move through `pipeline` in batches. Then commits the
+/// additional rows of `import` together with the applied index, and flushes. Returns the summary of the image.
 pub(super) fn import_image_with(
     image: &dyn RowSource,
     backend: &Backend,
@@ -154,7 +155,7 @@ struct BatchReader<'a> {
 
 impl BatchReader<'_> {
     /// Checks the next rows, adds them to the summary, and returns them as a batch; `None` if there are no more. Leaves
-    /// out the tables in `without`, and the rows of the applied index.
+    /// out the tables in `without`, and the rows of the applied index, which the import writes last.
     fn next(&mut self) -> Result<Option<Vec<TableRow>>, ImageError> {
         let mut batch = Vec::new();
         let mut bytes = 0;

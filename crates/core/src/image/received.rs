@@ -324,6 +324,9 @@ pub fn install_image(
 
 /// Does the same as [`install_image`], but moves the rows through `pipeline`, which may use more threads.
 ///
+/// A file left by an interrupted attempt is deleted first. An image whose state is older than `index` is rejected. The
+/// database's name may be a symbolic link, so it is resolved, and the new file replaces its target.
+///
 /// # Errors
 /// Returns the errors of [`install_image`].
 pub fn install_image_with(
@@ -368,7 +371,7 @@ pub fn install_image_with(
 }
 
 /// Replaces the database with the one loaded from a received row snapshot, and opens it. Returns `None` if there is
-/// none for this index; there may be an image.
+/// none for this index; there may be an image. After a successful replacement, an image for the same index is deleted.
 ///
 /// # Errors
 /// Returns the errors of [`install_image`].
@@ -386,6 +389,7 @@ pub fn install_rows(
     if !disk.exists(&received).map_err(io_error_at(&received))? {
         return Ok(None);
     }
+    // The received database is opened first only to check that its state is at least as new as the snapshot.
     let backend = Backend::open(disk.clone(), &received, options).map_err(ImageError::Backend)?;
     if backend.durable().index < index {
         return Err(ImageError::Row {
@@ -394,6 +398,7 @@ pub fn install_rows(
         });
     }
     drop(backend);
+    // The database's name may be a symbolic link. The link stays, and its target is replaced.
     disk.resolve(&finished)
         .and_then(|target| disk.rename(&received, &target))
         .map_err(io_error_at(&finished))?;

@@ -98,7 +98,8 @@ pub fn restore_backup(
 ) -> Result<Restored, ImageError> {
     let initial_cluster = InitialCluster::from_config(restore)?;
     check_directories(&**disk, restore)?;
-    // The check of the backup takes half of the time.
+    // The marker is created before the backup is checked, because the check takes half of the restore's time, and no
+    // member may start on the directory meanwhile.
     let marker = Marker::create(&**disk, &restore.data_dir)?;
     let checked = open_checked(disk, restore).and_then(|(backup, info)| {
         let bumped = match restore.bump_revision {
@@ -160,7 +161,8 @@ impl<'a> Marker<'a> {
     }
 }
 
-/// Opens a backup, or a database file of Quorate without changing it, and checks all of it.
+/// Opens a backup, or a database file of Quorate without changing it, and checks all of it. Returns its rows and their
+/// summary. A file without a valid hash is accepted only with `skip_hash_check`.
 fn open_checked(
     disk: &Arc<dyn Disk>,
     restore: &RestoreConfig,
@@ -305,6 +307,7 @@ pub fn bump_revision(backend: &Backend, revision: i64, bump: u64) -> Result<i64,
     let newest = raise_revision(Revision::new(revision, 0), bump)?;
     let applied = backend.applied();
     let mut txn = backend.begin_apply(applied.index, applied.term);
+    // As in etcd: a scheduled compaction at the new revision, and an empty record that makes it the newest revision.
     let mark = Bytes::copy_from_slice(newest.table_key(false).as_bytes());
     txn.put(Table::Meta, SCHEDULED_COMPACTION_KEY, mark);
     txn.put_revision(newest, false, Bytes::new());
@@ -343,6 +346,8 @@ fn write_backend(
         newest: None,
     };
     if let Some(newest) = newest {
+        // As in etcd: a scheduled compaction at the new revision, and an empty record that makes it the newest
+        // revision.
         let mark = Bytes::copy_from_slice(newest.table_key(false).as_bytes());
         let key = Bytes::from_static(SCHEDULED_COMPACTION_KEY);
         import.with.push((Table::Meta, key, mark));
@@ -358,6 +363,7 @@ fn write_backend(
 
 /// Fills a new backend with the keys, leases and users of another cluster's image, for the sole member `own`. Each lease gets its
 /// full TTL. Members, alarms and a downgrade are left out. The versions are kept, but lowered to at most `COPY_VERSION_MAX`.
+/// `applied` becomes the last applied entry of the new backend.
 ///
 /// # Errors
 /// Those of [`import_image`](super::import_image).
@@ -367,6 +373,7 @@ pub fn import_copy(
     applied: Applied,
     own: ClusterMember,
 ) -> Result<(), ImageError> {
+    // These rows are written after those of the image, and replace the ones with the same keys.
     let mut rows = member_rows(&[own]);
     for row in image.table_rows(Table::Lease) {
         let (key, value) = row?;

@@ -348,6 +348,7 @@ impl RowDecoder {
         if table == Table::Meta && key == DIGEST_KEY {
             self.digest = Some(value.clone());
         }
+        // The applied index, its term and its digest are not loaded as rows. `finish` returns them in the summary.
         if !is_applied_index_row(table, &key) {
             self.batch_bytes += ROW_OVERHEAD_BYTES + record_bytes;
             self.batch.push((table, key, value));

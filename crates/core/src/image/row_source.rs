@@ -68,6 +68,7 @@ struct TableRows {
 impl Iterator for TableRows {
     type Item = Result<(Bytes, Bytes), ImageError>;
 
+    /// Returns the next row. Rows are read from the database in steps and buffered.
     fn next(&mut self) -> Option<Self::Item> {
         if self.read.is_empty() {
             let from = self.from.take()?;

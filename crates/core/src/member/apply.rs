@@ -29,7 +29,8 @@ struct BatchResults {
 }
 
 impl Member {
-    /// Applies the committed entries in the backlog, until something blocks them.
+    /// Applies the committed entries in the backlog in batches, until something blocks them. If the work budget of this
+    /// turn of the raft loop is spent, the rest waits for the next turn.
     pub(super) fn apply_committed(&mut self) {
         while !self.backlog.is_empty() && !self.is_apply_blocked() && !self.has_failed() {
             if self.long_writes.is_turn_spent() {
@@ -44,7 +45,9 @@ impl Member {
 
     /// Applies up to `count` entries of the backlog, publishes the new state, then replies to the callers.
     ///
-    /// One transaction contains the whole batch: the backend stores all of it or nothing.
+    /// One transaction contains the whole batch: the backend stores all of it or nothing. The batch ends early when the
+    /// work budget of the turn is spent, or before an entry that needs too much work, which continues on another
+    /// thread.
     pub(super) fn apply_batch(&mut self, mut batch: ApplyBatch, count: usize) {
         // The stores match no index while the batch is open, so raft cannot take a snapshot of them.
         self.node.mut_store().set_snapshot_at(None);
@@ -61,6 +64,8 @@ impl Member {
                 }
                 Ok(None) => {}
                 Ok(Some(write)) => {
+                    // The interrupted entry is not applied yet. It stays first in the backlog until its job has
+                    // finished.
                     self.backlog.push_front(entry);
                     batch.end_early();
                     self.finish_batch(batch, results, &version_before);
@@ -74,6 +79,10 @@ impl Member {
     }
 
     /// Commits and publishes the applied entries of a batch, of which there may be none, and replies to their callers.
+    /// `version_before` is the cluster version before the batch.
+    ///
+    /// Then starts the work that the batch has made due: revoking more expired leases, ending feeds that lag too far,
+    /// compacting the log in memory, and flushing.
     fn finish_batch(&mut self, batch: ApplyBatch, results: BatchResults, version_before: &str) {
         let last = self.applied;
         // Readers and watchers see the batch from here on. The server then wakes the threads that have watchers.
@@ -110,7 +119,8 @@ impl Member {
     }
 
     /// Applies one entry in the batch, does what follows from it for raft, and adds the result for its waiter to
-    /// `results`. Returns a long write if the meter interrupts it. An error is fatal.
+    /// `results`. If the meter interrupts the entry, returns it as a long write, which is not applied yet. An error is
+    /// fatal.
     fn apply_entry(
         &mut self,
         batch: &mut ApplyBatch,
@@ -128,7 +138,7 @@ impl Member {
             None => None,
         };
         let revision_before = self.stores.kv.current_revision();
-        // The request was decoded when it was proposed.
+        // If this member proposed the request, its waiter may still have it decoded, which saves decoding the entry.
         let request = waiter.as_ref().and_then(Waiter::request);
         let client_waits = matches!(waiter, Some(Waiter::Client { .. }));
         let local = LocalContext {
@@ -146,7 +156,7 @@ impl Member {
         match outcome {
             EntryOutcome::LongWrite(write) => {
                 if let Some(waiter) = waiter {
-                    // Its deadline is still queued.
+                    // The waiter is put back until the entry is finished. Its original deadline is still queued.
                     self.callers.waiters.register_without_deadline(id, waiter);
                 }
                 return Ok(Some(write));
@@ -160,6 +170,8 @@ impl Member {
             }
         }
         self.applied = batch.finish_entry(&self.stores, entry, &outcome)?;
+        // Record the applied entry for comparisons between members, for open feeds, in the identity of this history,
+        // and for the report of who has written each revision.
         self.digests.push(entry.index, self.applied.digest);
         self.feeds.record(self.applied, entry.data.len());
         self.extend_lineage(entry);
@@ -173,10 +185,13 @@ impl Member {
         Ok(None)
     }
 
-    /// Applies an empty entry, and makes pending member changes and the current ReadIndex request be sent again. The
-    /// first one of a term shows its leader that all entries of earlier terms are applied, so it promotes its lessor.
-    /// Later ones replace member changes that raft dropped while another one was pending. They must not promote the
-    /// lessor again, because that would restart the TTL of every lease.
+    /// Applies an empty entry. The first one of a term shows its leader that all entries of earlier terms are applied,
+    /// so it promotes its lessor. Later ones replace member changes that raft dropped while another one was pending.
+    /// They must not promote the lessor again, because that would restart the TTL of every lease.
+    ///
+    /// On every member, an empty entry also shows that requests may have been lost. Those that were forwarded to a
+    /// failed leader now fail, unless they were bound to its term and can be proposed again. Pending member changes and
+    /// the current ReadIndex request are sent again.
     ///
     /// Differs from etcd, where every empty entry promotes the leader's lessor.
     fn apply_empty_entry(&mut self, term: u64) {
@@ -191,8 +206,9 @@ impl Member {
         self.ask_read_index(true);
     }
 
-    /// Acts on the effects of an applied batch: updates metrics and status, replies to renewals of revoked leases, and
-    /// starts a compaction. `version_before` is the cluster version before the batch.
+    /// Acts on the effects of an applied batch: updates metrics and status, handles changes of alarms and of the
+    /// cluster version, replies to renewals of revoked leases, and starts a compaction. `version_before` is the cluster
+    /// version before the batch.
     fn finish_effects(&mut self, effects: &mut Effects, version_before: &str) {
         self.shared_status
             .metrics()
@@ -227,7 +243,8 @@ impl Member {
         out_of_space: bool,
     ) {
         let mut over_quota = Vec::new();
-        // A request may also have been refused for an alarm that a later entry of the batch has ended.
+        // `NoSpace` alone does not call for an alarm: it may come from an alarm that a later entry of the batch has
+        // cleared.
         let alarm_is_due = out_of_space && !self.stores.alarms.is_active(AlarmType::Nospace);
         for (waiter, result) in replies {
             match waiter {
@@ -247,6 +264,7 @@ impl Member {
                     let version = self.stores.cluster.version().to_owned();
                     self.actions.notices.push(LogEvent::VersionUpdated(version));
                 }
+                // The entry has cleared the lease's checkpoint, so the renewal that waited for that can be retried.
                 Waiter::Renewal(id, caller) => self.renew(caller, id),
                 Waiter::Downgrade(caller, _) => self.reply(caller.token, SubmitResult::Done),
                 // Configuration changes get their reply when they are applied. No entry has the id of a rejected request.

@@ -9,8 +9,9 @@ use crate::raft_conversion::conf_change_to_raft;
 use crate::{ChangeError, ClusterMember, Error, SubmitResult, Token};
 
 impl Member {
-    /// Passes the configuration change at `index` to raft, after the stores have applied or rejected it. Returns the
-    /// result for its caller, if that waits here. An error is fatal.
+    /// Passes the configuration change at `index` to raft, after the stores have applied or rejected it. Also logs it,
+    /// and tells the driver to update its connections, or to stop if this member was removed. Returns the result for
+    /// its caller, if that waits here. An error is fatal.
     ///
     /// The log keeps etcd's bytes. Only this function translates them for raft.
     pub(super) fn apply_conf_change(
@@ -20,6 +21,8 @@ impl Member {
     ) -> Result<Option<(Token, SubmitResult)>, ApplyError> {
         let change = &applied.change;
         let rejection = applied.result.as_ref().err().copied();
+        // Members with a higher limit may have accepted this learner. That is mentioned if a loss of data is reported
+        // later.
         self.data_loss.has_rejected_learner |= rejection == Some(ChangeError::TooManyLearners);
         let own = self.config.member_id;
         if let Some(error) = rejection {
@@ -53,7 +56,9 @@ impl Member {
             Some(peer) => self.actions.peers.push(peer),
             None => {}
         }
+        // A WAL snapshot stores the current configuration, so none may be taken at an index before this change.
         self.log_snapshots.set_conf_index(index);
+        // Raft drops other member changes while one is pending, so those that still wait may have to be proposed again.
         self.mark_conf_changes_lost();
         let Some((token, id)) = self.callers.waiters.take_change(change.id.unwrap_or(0)) else {
             return Ok(None);
@@ -71,8 +76,9 @@ impl Member {
         Ok(Some((token, SubmitResult::Members { id, members })))
     }
 
-    /// Returns true if this member does not lead and the change adds a voter that raft already has, so raft need not
-    /// get it. Raft starts with all initial voters, and each addition would make it visit all of them.
+    /// Returns true if this member does not lead and the change adds a voter that raft already has. The caller then
+    /// does not pass the change to raft. This saves time in a new cluster: raft starts with all initial voters, and
+    /// would visit all of them again for each entry that adds one.
     fn adds_known_voter(&self, change: &ConfChange) -> bool {
         !self.is_leader()
             && change.get_change_type() == ConfChangeType::AddNode

@@ -114,6 +114,7 @@ impl Member {
                 }
             }
         }
+        // Right after a pause of the process, the entries may be about to be applied, so nothing times out.
         if !self.is_resuming() {
             for token in self.callers.apply_waits.take_expired(self.now_ms) {
                 self.reply(token, SubmitResult::Failed(Error::TimeoutWaitApplied));

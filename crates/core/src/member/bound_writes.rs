@@ -53,7 +53,7 @@ impl Member {
             .add(lost.into_iter().map(normal_entry));
     }
 
-    /// Gives up the proof for all bound writes, because this member skips entries.
+    /// Unbinds all writes without proposing them again, because a snapshot has replaced entries and may contain them.
     pub(super) fn forget_bound_writes(&mut self) {
         self.callers.waiters.unbind_before(u64::MAX);
     }

@@ -111,6 +111,7 @@ impl Callers {
             compactions,
             list_jobs,
         } = self;
+        // `OWN_READ` marks a read that the member itself has started, so no caller waits for its result.
         let readers = reads.drain().into_iter().map(|read| read.token);
         let stopped = readers
             .filter(|token| *token != OWN_READ)

@@ -98,6 +98,7 @@ impl Member {
     /// Source: etcd v3.7.1 v3_server.go Downgrade.
     pub(super) fn downgrade(&mut self, token: Token, action: DowngradeAction, version: &str) {
         let target = match action {
+            // A cancellation has no target. This placeholder is never used.
             DowngradeAction::Cancel => Some(versions::MIN_CLUSTER_VERSION),
             _ => Version::parse_target(version),
         };
@@ -249,7 +250,7 @@ impl Member {
         self.version_monitor.require(version, index);
     }
 
-    /// Records the versions that the applied entries after the last snapshot need.
+    /// Records, at the start, the versions that the applied entries after the last snapshot need.
     pub(super) fn record_required_versions(&mut self) {
         for entry in self.node.store().entries_until(self.applied.index) {
             if let Some(version) = internal_raft_request::downgrade_test_version(&entry.data) {
@@ -276,8 +277,8 @@ impl Member {
         self.actions.notices.push(notice);
     }
 
-    /// Handles a new cluster version: logs it, forces a WAL snapshot if it is lower than `before`, and stops the
-    /// member if it is higher than the member supports.
+    /// Handles a new cluster version: logs it, and stops the member if it is higher than the member supports. If it is
+    /// lower than `before`, forces a WAL snapshot, after which older entries no longer hold up the storage version.
     ///
     /// Source: etcd v3.7.1 server/etcdserver/apply/backend.go ClusterVersionSet.
     pub(super) fn handle_cluster_version_change(&mut self, before: &str) {

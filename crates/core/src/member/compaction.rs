@@ -124,8 +124,9 @@ impl Member {
         self.start_compaction();
     }
 
-    /// Starts the next compaction if the entry that scheduled it is durable in the backend, because a compaction
-    /// deletes only rows on disk. Otherwise starts a flush.
+    /// Starts the next compaction, unless one is running or none waits. The entry that scheduled it must be durable in
+    /// the backend, because a compaction deletes only rows on disk; if it is not, starts a flush instead. Also
+    /// publishes whether a compaction is under way.
     pub(super) fn start_compaction(&mut self) {
         let under_way =
             self.callers.compactions.is_running || self.callers.compactions.has_waiting();
@@ -179,6 +180,7 @@ impl Member {
         result: Result<ApplyResult, Error>,
     ) {
         match result {
+            // `Compacted` means that the history was already compacted that far, which is as good.
             Ok(_) | Err(Error::Mvcc(quorate_mvcc::Error::Compacted)) => {
                 self.auto_compactor.record_success(self.now_ms, revision);
                 let took_ms = self.now_ms - began_ms;

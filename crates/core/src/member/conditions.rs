@@ -25,7 +25,8 @@ impl Member {
         self.conditions.reported_ms = self.now_ms;
     }
 
-    /// Publishes this member's own condition, once per tick.
+    /// Publishes this member's own condition, once per tick: the started members to which it has no connection, and
+    /// whether its database is damaged.
     pub(super) fn publish_condition(&mut self) {
         let started = self
             .stores

@@ -27,7 +27,8 @@ impl Member {
         self.stores.backend.known_damage().is_some() || self.shared_status.disk_room() == 0
     }
 
-    /// Transfers leadership while this member is unfit to lead.
+    /// Transfers leadership while this member is unfit to lead, if the best other voter is fit and has all committed
+    /// entries. Attempts are spaced out, and more so if that voter reports no condition and may be unfit too.
     pub(super) fn transfer_when_damaged(&mut self) {
         if !self.is_leader()
             || self.now_ms < self.next_damage_transfer_ms

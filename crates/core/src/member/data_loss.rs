@@ -183,7 +183,8 @@ impl DataLossDetector {
     }
 
     /// Counts a rejected message that suggests lost data, at most once per tick. The count restarts after `forget_ms`
-    /// without such a message. Returns true if the loss is certain now.
+    /// without such a message, or if `kind` changes. Returns true if the loss is certain now: there were several such
+    /// messages, and a conflict has lasted for `CONTRADICTION_MS`.
     fn add_evidence(
         &mut self,
         kind: RejectReason,
@@ -226,10 +227,11 @@ enum MemberListVerdict {
 }
 
 /// Returns true if a message shows that its sender's log has no entry of a leader. That holds for a vote request with such
-/// a log, and for a vote granted to this member, whose log has none.
+/// a log, and for a vote granted to this member, whose log has none. Such a sender is as new as this member, so its
+/// messages need not wait for a check of its member list.
 ///
 /// A vote for a later term than this member has asked for in `own_term` does not count. It was meant for an earlier
-/// process, which had the lost data.
+/// process, which had the lost data. A pre-vote is always for the next term.
 fn shows_no_history(message: &Message, own_term: u64) -> bool {
     match message.r#type() {
         MessageType::MsgPreVote | MessageType::MsgVote => message.log_term() <= INITIAL_TERM,
@@ -266,8 +268,10 @@ impl Member {
         }
     }
 
-    /// Returns false if member `id` has or may have another lineage according to the member lists. The lists are overruled
-    /// if the two lineages can be compared directly.
+    /// Returns true if raft may exchange messages with member `id`, as far as member lists are concerned. They forbid
+    /// it if the member's list has shown another history, or if this history was just restarted and the member is not
+    /// known to share it. The lists do not count if the two lineages can be compared directly, because that comparison
+    /// decides then.
     pub(super) fn may_communicate_with(&self, id: u64) -> bool {
         let detector = &self.data_loss;
         let is_confirmed = self.now_ms >= detector.confirmed_only_until_ms
@@ -279,14 +283,16 @@ impl Member {
     /// Returns true if this is an initial member that does not know yet whether its cluster existed before.
     fn needs_member_lists(&self) -> bool {
         let detector = &self.data_loss;
-        // The only voter elects itself. It rejects unknown members once it has applied its own entry.
+        // The only voter publishes itself without hearing from any member, so for it the doubt lasts until that entry
+        // is applied. From then on it rejects unknown members anyway.
         let is_bootstrapping = detector.is_unpublished
             || (self.publish_state != PublishState::Done && self.is_sole_voter());
         detector.senders.is_some() && !detector.is_new_history && is_bootstrapping
     }
 
     /// Returns true if a message may go to raft. Returns false if this initial member must first check the member list
-    /// of the sender, and has not waited for it for `LIST_WAIT_MS` yet.
+    /// of the sender. A sender is accepted without that check if its message shows that it has no history either, or
+    /// once it has kept sending for `LIST_WAIT_MS`.
     pub(super) fn admit_message(&mut self, message: &Message) -> bool {
         if !self.needs_member_lists() {
             return true;
@@ -321,9 +327,14 @@ impl Member {
         self.data_loss.set_sender(id, sender, is_known);
     }
 
-    /// Checks the member list of another member, which the server requests after that member has contacted this one. If
-    /// the list shows lost data, ignores that member, and stops this one unless its history was restarted on purpose.
-    /// `is_read_since` is true if a linearizable read succeeded on this member after the response.
+    /// Checks the member list of another member, which the server requests after that member has contacted this one,
+    /// and asks that member for its lineage summary. `is_read_since` is true if a linearizable read succeeded on this
+    /// member after the response. A sole voter that has applied all committed entries needs no such read.
+    ///
+    /// - If the list is consistent, the sender's messages are accepted. If this member's state is known to be current,
+    ///   or it has not published itself yet, the sender also counts as sharing this history, and is no longer ignored.
+    /// - If the list shows lost data, the sender is ignored, and `judge_ignored_members` decides whether this member
+    ///   must stop. If it continues, a newly ignored sender is logged.
     pub fn handle_member_list(
         &mut self,
         from: MemberId,
@@ -433,6 +444,7 @@ impl Member {
             let what = "reports that this member has run before, but its data is missing";
             return MemberListVerdict::DataLost(what.to_owned());
         }
+        // A list that still has a removed member is older than this member's own, so it proves nothing.
         let is_removed = |member: &pb::Member| cluster.is_removed(member.id);
         let is_sender_behind = !self.data_loss.is_new_history && members.iter().any(is_removed);
         if !is_read_since || is_sender_behind {
@@ -454,10 +466,13 @@ impl Member {
         MemberListVerdict::Consistent
     }
 
-    /// Returns true if a heartbeat would commit an index at which this log has another entry than the leader's log.
+    /// Returns true if a heartbeat would commit an index at which this log has another entry than the leader's log. The
+    /// caller then rejects the heartbeat as evidence of lost data.
     ///
-    /// Heartbeats commit only entries that this member has acknowledged, so it must have lost that entry. The leader's entry is
-    /// known from its last append. A log that ends in the leader's term has no such conflict, whatever a damaged append says.
+    /// A heartbeat commits only entries that this member has acknowledged, so a different entry there means that it has
+    /// lost the acknowledged one. The only known entry of the leader is the one that its last append was meant to
+    /// follow. If this log ends with an entry of the leader's term, it matches the leader's log, and a mismatch can
+    /// only be a damaged append.
     pub(super) fn commits_other_entry(&self, heartbeat: &Message) -> bool {
         let log = &self.node.raft.raft_log;
         let Some(entry) = self.data_loss.leader_entry else {
@@ -471,7 +486,8 @@ impl Member {
     }
 
     /// Counts a message that was rejected as `Ahead` or `Conflict` as evidence of lost data, and stops this member once
-    /// the loss is certain. Ignores other reasons.
+    /// the loss is certain. Ignores other reasons. A conflict does not show which side has lost entries, so it always
+    /// ends in `Contradicted`.
     pub(super) fn check_data_loss(&mut self, from: u64, why: RejectReason) {
         let last = self.node.raft.raft_log.last_index();
         let what = match why {

@@ -37,8 +37,9 @@ impl Member {
         }
     }
 
-    /// Makes the first election start earlier, by extra ticks, once at least two other members are connected: a leader
-    /// would soon send a heartbeat. Does so at most once, shortly after the start, and only if it is configured.
+    /// Makes the first election start earlier once at least two other members are connected, by skipping all but two
+    /// ticks of the election timeout. If there already is a leader, its heartbeat arrives in the remaining time and
+    /// prevents the election. Does so at most once, shortly after the start, and only if it is configured.
     ///
     /// Source: etcd v3.7.1 server/etcdserver/server.go adjustTicks.
     pub(super) fn advance_first_election(&mut self) {
@@ -70,9 +71,11 @@ impl Member {
         }
     }
 
-    /// Draws a new election timeout whenever raft has drawn one, because raft's generator has no seed. Raft draws a
-    /// timeout each time it resets its election timer, even within one term and role. A follower takes the longest, so that
-    /// the early election comes first.
+    /// Replaces raft's random election timeout with one from this member's seeded generator, so that runs can be
+    /// replayed. Raft draws a timeout each time it resets its election timer, even within one term and role.
+    ///
+    /// A follower that would start an early election after one timeout of silence gets the longest timeout instead, so
+    /// that raft's own election does not come first.
     fn draw_election_timeout(&mut self) {
         if self.node.raft.election_elapsed == 0 {
             let ticks = self.config.election_ticks;

@@ -51,7 +51,9 @@ struct LostCalls {
 }
 
 impl Member {
-    /// Handles the report that a member's process has ended: its connections are closed, and all its ports refuse new ones.
+    /// Handles the report that a member's process has ended: its connections are closed, and all its ports refuse new
+    /// ones. If that member is this follower's leader, notes the requests that were lost with it and begins an early
+    /// election.
     #[doc(hidden)]
     pub fn handle_peer_gone(&mut self, id: MemberId) {
         let raft = &self.node.raft;
@@ -97,7 +99,9 @@ impl Member {
         }
     }
 
-    /// Notes an append of the leader, before raft gets it. A follower that keeps up has each entry before it is committed.
+    /// Records the commit index of an append from the leader, before raft gets it. A follower that keeps up has each
+    /// entry before it is committed. So a commit index beyond this log shows that it has missed entries, at the
+    /// earliest since the previous append; that time is reported to the driver.
     pub(super) fn handle_leader_append(&mut self, commit: u64) {
         self.shared_status.set_leader_committed(commit);
         let before_ms = std::mem::replace(&mut self.failover.append_ms, self.now_ms);
@@ -106,8 +110,12 @@ impl Member {
         }
     }
 
-    /// Records a message of this `term` that may be from the leader, before raft gets it. It ends an early election. If that
-    /// leader was given up, it is not gone after all, so the calls that were forwarded to it are not lost.
+    /// Records a message of this `term` that may be from the leader, before raft gets it. Ignores one of an earlier
+    /// term.
+    ///
+    /// The message ends an early election. If it comes from the leader that was given up, that leader is not gone after
+    /// all, so the calls that were forwarded to it are not lost. A later term means that the current leader was
+    /// replaced.
     pub(super) fn handle_leader_contact(&mut self, term: u64) {
         if term > self.node.raft.term {
             self.give_up_silent_leader();
@@ -119,9 +127,11 @@ impl Member {
         }
     }
 
-    /// Gives up a leader that has been silent for nearly an election timeout. Call it before raft may forget the leader.
+    /// Records the term of a leader that has been silent for nearly an election timeout as that of a lost leader. Call
+    /// it before raft may forget the leader.
     ///
-    /// Writes that are bound to no term keep waiting: a leader that was only paused passes them on to its successor.
+    /// No requests are added to the lost calls. Writes that are bound to no term keep waiting, because a leader that
+    /// was only paused passes them on to its successor.
     pub(super) fn give_up_silent_leader(&mut self) {
         let silent_ms = self.now_ms - self.failover.heard_ms;
         let is_silent = silent_ms + 2 * self.config.tick_ms >= self.config.election_timeout_ms();
@@ -147,6 +157,7 @@ impl Member {
         let Some(election) = self.early_election() else {
             return true;
         };
+        // A pre-vote for the early election asks for the next term. Raft judges all others as usual.
         if request.term != term + 1 {
             return true;
         }
@@ -182,6 +193,7 @@ impl Member {
     pub(super) fn is_connected_to_quorum(&self) -> bool {
         let own_id = self.config.member_id;
         let cluster = &self.stores.cluster;
+        // With `u64::MAX`, every active connection counts, however new it is.
         let connected = self
             .active_peers
             .count_connected_since(own_id, cluster.voters(), u64::MAX);
@@ -202,7 +214,8 @@ impl Member {
         }
     }
 
-    /// Remembers the requests that only the current leader has, and that cannot be proposed again.
+    /// Remembers the requests that only the current leader has, and that cannot be proposed again. `fail_lost_calls`
+    /// fails them once the next leader's first entry is applied.
     fn note_lost_calls(&mut self) {
         let lost = self.failover.lost_calls.get_or_insert_default();
         lost.term = self.node.raft.term;

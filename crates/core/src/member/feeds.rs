@@ -51,7 +51,8 @@ impl Member {
         }
     }
 
-    /// Returns applied entries from `first` on, or what a reader needs to get them from the write-ahead log.
+    /// Returns applied entries from `first` on if they are still in memory, up to the limits for one reply. Otherwise
+    /// returns what the reader needs to get them from the write-ahead log.
     fn locate_entries(&self, first: u64) -> Location {
         let log = self.node.store();
         let applied = self.applied;

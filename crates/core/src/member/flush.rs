@@ -74,6 +74,7 @@ impl Member {
         self.flush.is_running = false;
         self.start_compaction();
         self.snapshot_when_due();
+        // Writes of this member, and proposals of others, may have been held back because too much was unflushed.
         if !self.stalled_writes.is_empty() || self.pending_proposals.forwarded_len() > 0 {
             self.flush_when_due();
             self.process_ready();

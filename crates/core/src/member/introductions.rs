@@ -132,7 +132,8 @@ impl Introductions {
 
 #[doc(hidden)]
 impl Member {
-    /// Starts the exchange of lineage summaries. `remotes` are the members of a cluster that this one joins.
+    /// Starts the exchange of lineage summaries, with `lineage` as this member's own, advanced to the applied entry.
+    /// `remotes` are the members of a cluster that this one joins.
     pub(super) fn expect_introductions(&mut self, mut lineage: Lineage, remotes: &[pb::Member]) {
         let others = remotes.iter().filter(|m| m.id != self.config.member_id.0);
         lineage.owner = self.config.member_id.0;
@@ -179,7 +180,8 @@ impl Member {
         }
     }
 
-    /// Handles the result of a request for the lineage summary of a peer in [`super::Output::introductions`].
+    /// Handles the result of a request for the lineage summary of a peer in [`super::Output::introductions`]. Without a
+    /// usable response, the peer is asked again later; one with another lineage no longer counts as having a leader.
     pub fn handle_introduction(&mut self, id: MemberId, introduction: Introduction) {
         let state = self.introductions.as_mut();
         let Some(peer) = state.and_then(|state| state.peers.get_mut(&id.0)) else {
@@ -189,7 +191,8 @@ impl Member {
         // A valid summary resets this in `handle_history_summary`.
         peer.is_down = !matches!(introduction, Introduction::Untold);
         match introduction {
-            // The address may lead to another member by now.
+            // The summary counts only if it is from the expected member, because its address may lead to another one by
+            // now.
             Introduction::Told(summary) if summary.member_id == id.0 && summary.is_running => {
                 self.handle_history_summary(&summary);
             }
@@ -201,8 +204,9 @@ impl Member {
         }
     }
 
-    /// Handles the lineage summary of a peer, from its request or its response. Completes this member's lineage from it, and
-    /// decides whether raft may exchange messages with the peer.
+    /// Handles the lineage summary of a peer, from its request or its response. Completes this member's lineage from
+    /// it, and decides whether raft may exchange messages with the peer. If the peer has another lineage, this member
+    /// may have to stop, as the table of this module says.
     pub fn handle_history_summary(&mut self, summary: &LineageSummary) {
         let id = summary.member_id;
         let now_ms = self.now_ms;
@@ -212,18 +216,21 @@ impl Member {
             return;
         }
         let members = self.stores.cluster.members().count();
-        // A peer without client data never outvotes a member that has some.
+        // A peer "outvotes" this member if it has another lineage and a leader, while this member has no leader. A peer
+        // without client data never outvotes a member that has some.
         let may_replace_data = self.is_blank() || !summary.history.is_blank;
         let may_outvote =
             summary.has_leader && may_replace_data && self.may_be_outvoted_by(summary);
         let Some(state) = &mut self.introductions else {
             return;
         };
+        // A peer that does not run raft yet is not admitted. It is only noted if it has another lineage.
         if !summary.is_running {
             return self.note_starting_peer(summary);
         }
         let lineage = &mut state.lineage;
-        // Two lineages can have the same term. Only entries that raft has accepted show that the leader continues this one.
+        // The leader's lineage is adopted only after this member has applied an entry since its start. The term alone
+        // is no proof that the leader continues this lineage, because two lineages can have the same term.
         if id == raft.leader_id && lineage.term == raft.term && lineage.index > state.start_index {
             state.is_unstored |= lineage.adopt(&summary.history);
         }
@@ -236,6 +243,7 @@ impl Member {
         };
         peer.description = description.unwrap_or_default();
         let was_foreign = matches!(peer.acquaintance, Acquaintance::Foreign(_));
+        // The time since which the peer could outvote this member without interruption.
         let led_since_ms = match peer.acquaintance {
             _ if !may_outvote => None,
             Acquaintance::Foreign(Some(since_ms)) => Some(since_ms),
@@ -255,7 +263,8 @@ impl Member {
             let is_outvoted = led_since_ms.is_some_and(|since_ms| now_ms >= since_ms + OUTVOTED_MS);
             self.handle_other_lineage(summary, is_outvoted, !was_foreign);
         } else if self.is_leader() {
-            // The peer may have just started. It cannot serve before it knows the leader.
+            // The peer may have just started, and cannot serve before it knows the leader. So heartbeats are sent at
+            // once.
             self.node.ping();
             self.process_ready();
         }
@@ -263,7 +272,8 @@ impl Member {
 }
 
 impl Member {
-    /// Returns true if this member has a leader. A learner never campaigns, so raft would name its last leader for ever.
+    /// Returns true if this member has a leader. A voter forgets a silent leader when it campaigns. A learner never
+    /// campaigns, so it must also be connected to the leader and have heard from it within an election timeout.
     fn has_live_leader(&self) -> bool {
         let raft = &self.node.raft;
         let is_heard = raft.election_elapsed < self.config.election_ticks
@@ -272,7 +282,8 @@ impl Member {
     }
 
     /// Handles a peer with another lineage: reports it the first time (`is_first`), and stops this member if it must yield. It must
-    /// if it `is_outvoted`, or if only the peer has client data.
+    /// if only the peer has client data and may stop this member, or if it `is_outvoted`: the peer has had a leader for
+    /// `OUTVOTED_MS`, and this member has not.
     fn handle_other_lineage(
         &mut self,
         summary: &LineageSummary,
@@ -316,7 +327,8 @@ impl Member {
         state.is_none_or(|state| state.peers.get(&id).is_some_and(is_open))
     }
 
-    /// Returns true if a message may go to raft. Asks its sender if that is not introduced.
+    /// Returns true if a message may go to raft. If its sender is not introduced or has another lineage, requests its
+    /// lineage summary and drops the message. Votes for this member are dropped while it lacks committed entries.
     pub(super) fn admit_by_lineage(&mut self, message: &Message) -> bool {
         use MessageType::{MsgPreVoteResp, MsgProp, MsgVoteResp};
         let from = message.from();
@@ -339,12 +351,13 @@ impl Member {
             return false;
         }
         state.ask(from, now_ms, self.config.tick_ms);
-        // A forwarded write passes, because nobody would repeat it, and it is not part of any lineage yet.
+        // A forwarded write for this leader's term passes anyway: its sender would not send it again, and it is not
+        // part of any lineage yet.
         message.r#type() == MsgProp && self.leads_in(message.term())
     }
 
-    /// Returns true if a voter has committed entries that this log lacks. Only voters that have lost them, or have another lineage, would
-    /// elect this member.
+    /// Returns true if a voter has reported committed entries that this log lacks. This member must not be elected
+    /// then: any votes for it come from voters that have lost those entries, or that have another lineage.
     fn lacks_committed_entries(&self) -> bool {
         let Some(state) = &self.introductions else {
             return false;
@@ -376,6 +389,7 @@ impl Member {
             let link_ms = self.active_peers.0.get(&MemberId(id)).copied();
             let has_link_changed = peer.link_ms != link_ms;
             peer.link_ms = link_ms;
+            // The reported commit index counts only while the peer stays connected.
             if has_link_changed && link_ms.is_none() {
                 peer.commit_index = 0;
             }
@@ -387,6 +401,7 @@ impl Member {
                     peer.wait(now_ms, has_link_changed);
                     true
                 }
+                // Peers whose messages are dropped are asked repeatedly, because they may come back with other data.
                 Acquaintance::Foreign(_) => true,
                 _ if self.data_loss.is_ignored(id) => true,
                 _ if peer.is_admitted() && needs_leader_summary && id == raft.leader_id => {
@@ -412,7 +427,8 @@ impl Member {
         self.report_ignored_peers();
     }
 
-    /// Adds an applied entry to the lineage.
+    /// Adds an applied entry to the lineage. A new term makes the lineage due for storing, and a new branch makes all
+    /// peers be asked for their lineage summaries again.
     pub(super) fn extend_lineage(&mut self, entry: &Entry) {
         let Some(state) = &mut self.introductions else {
             return;

@@ -52,7 +52,8 @@ impl Member {
         }
     }
 
-    /// Moves leadership towards a preferred member. Acts once in an election timeout.
+    /// Moves leadership towards a preferred member: a leader hands over to a healthy voter with a higher priority, and
+    /// a follower that keeps up may ask to lead. Acts once in an election timeout.
     pub(super) fn prefer_leader(&mut self) {
         if self.now_ms < self.priorities.next_check_ms || self.is_leadership_moving() {
             return;
@@ -153,6 +154,8 @@ impl Member {
         if !self.is_due(leader, self.leadership.leader_since_ms()) {
             return false;
         }
+        // This member does not ask if it has recently transferred leadership away, or if a connected voter has a higher
+        // priority.
         let gave_up_leadership = self
             .recent_transfer()
             .is_some_and(|(from, _)| from == self.config.member_id);

@@ -127,7 +127,7 @@ impl Member {
     }
 
     /// Transfers leadership if the log completed no write for an election timeout, because such a leader delays the
-    /// whole cluster.
+    /// whole cluster. The next leader must have been active lately, and must reach the other members.
     pub(super) fn transfer_when_stalled(&mut self) {
         let limit_ms = self.config.election_timeout_ms();
         let is_stalled = self.pending_syncs.is_stalled(self.now_ms, limit_ms);

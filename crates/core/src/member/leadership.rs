@@ -98,8 +98,11 @@ impl Member {
         raft.leader_id == 0 || raft.lead_transferee.is_some() || self.is_leadership_unconfirmed()
     }
 
-    /// Handles a change of the leader, or of this member's role in raft, and logs it. A member that does not lead
-    /// demotes its lessor and fails waiting renewals.
+    /// Handles a change of the leader, or of this member's role in raft, and logs it. `leader` is 0 if there is none.
+    ///
+    /// Drops the queued ReadIndex requests of followers. A member that does not lead demotes its lessor and fails
+    /// waiting renewals. If a ReadIndex request of this member is unanswered when the leader changes, it counts as
+    /// failed in the metrics, but its reads keep waiting.
     pub(super) fn handle_role_change(&mut self, leader: u64, role: StateRole) {
         let term = self.node.raft.term;
         // Followers repeat requests that they sent to another leader, or to this one in another term.

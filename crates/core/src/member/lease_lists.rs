@@ -34,7 +34,8 @@ pub(super) struct ListJobs {
 }
 
 impl ListJobs {
-    /// Returns the next job, unless one is running.
+    /// Returns the next job and marks it as running, or `None` if one is running or none waits. Requests for the keys
+    /// of one lease go before other lists.
     pub(super) fn start_next(&mut self, lessor: &Lessor) -> Option<ListJob> {
         if self.is_running {
             return None;
@@ -120,8 +121,10 @@ impl Member {
     }
 
     /// Replies with the keys of a lease in the order in which they were attached: at once if they are few, otherwise by a job.
+    /// Rejects the request if too many such requests wait for a job.
     fn keys_of_lease(&mut self, token: Token, id: LeaseId) {
-        /// Divisor of the length of a short list after the turn's budget is spent. So few keys cost no more than their request.
+        /// Divisor of the limit for "few" keys once the work budget of this turn of the raft loop is spent. Listing so
+        /// few keys costs no more than handling the request.
         const SPENT_DIVISOR: usize = 32;
         let mut count_max = self.thresholds.short_list_items;
         if self.long_writes.is_turn_spent() {

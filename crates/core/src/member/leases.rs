@@ -93,9 +93,9 @@ impl LeaseRenewals {
         self.checkpoints.extend(added);
     }
 
-    /// Returns true if a checkpoint of the lease is in the log, but not applied yet. If the lease were renewed now, a
-    /// later leader would still use the older checkpoint, and the renewal would be lost. So the checkpoint counts as
-    /// stored.
+    /// Returns true if a checkpoint of the lease is in the log, but not applied yet. A renewal must then clear the
+    /// checkpoint first, as for an applied one. Otherwise a later leader would use the remaining TTL from before the
+    /// renewal, and revoke the lease too early.
     ///
     /// Differs from etcd, whose renewals consider only applied checkpoints.
     fn is_checkpoint_under_way(&self, id: LeaseId, applied: u64) -> bool {
@@ -124,7 +124,11 @@ impl Member {
     }
 
     /// Renews a lease without confirming leadership first. The reply is delayed if a checkpoint must be cleared first,
-    /// or if the lease has expired and waits for its revocation.
+    /// or if the lease has expired and waits for its revocation. A TTL of 0 in the reply means that the lease is gone.
+    ///
+    /// A lease whose revocation is committed but not applied yet counts as gone, because another member may have
+    /// acknowledged the revocation. If finding that out is too much work now, the renewal waits until the entries are
+    /// applied.
     pub(super) fn renew_now(&mut self, caller: Caller, id: LeaseId) {
         match self.is_revocation_waiting(id) {
             Some(true) => return self.reply(caller.token, SubmitResult::LeaseRenewed { ttl_s: 0 }),
@@ -216,7 +220,9 @@ impl Member {
         }
     }
 
-    /// Adds the revocations of a batch of expired leases to `entries`, unless this leader may have been replaced.
+    /// Adds the revocations of a batch of expired leases to `entries`, unless this leader may have been replaced. If
+    /// more leases may have expired, records that in `revoke_backlog`, so that `continue_revoking` proposes the next
+    /// batch.
     pub(super) fn revoke_expired_leases(&mut self, entries: &mut Vec<Entry>) {
         if !self.has_recent_quorum() {
             return;
@@ -227,6 +233,7 @@ impl Member {
         let batch_len = revoke_batch_len(delay_ms).min(self.config.bounds.revokes);
         let lessor = &mut self.stores.lessor;
         let expired = lessor.expired(self.now_ms, batch_len);
+        // The lessor may have stopped at a limit. This is the time by which it is still behind after this batch.
         let delay_ms = self.now_ms.saturating_sub(lessor.expired_until_ms());
         let may_have_more = expired.len() == batch_len || delay_ms > 0;
         // The next batch follows when the last entry of this one is applied.
@@ -246,6 +253,7 @@ impl Member {
         for id in expired {
             let revoke = Request::LeaseRevoke(pb::LeaseRevokeRequest { id: id.0 });
             self.add_own_proposal(&revoke, Waiter::Internal, entries);
+            // The expiry is recorded as the author of the revision that deletes the lease's keys.
             let author = Author {
                 method: "LeaseExpiry",
                 ..Author::default()
@@ -255,8 +263,8 @@ impl Member {
     }
 
     /// Proposes checkpoints with the remaining TTL of leases, and remembers their index in the log until they are
-    /// applied. Skips leases whose renewal waits for the log. Otherwise the renewal would have to wait for the
-    /// checkpoint, and with a slow log for every further one.
+    /// applied. Skips leases whose renewal is waiting for an earlier checkpoint to be cleared: a new checkpoint would
+    /// make it wait again, and with a slow log it might never finish.
     pub(super) fn propose_checkpoints(&mut self) {
         let mut due = self
             .stores
@@ -291,6 +299,7 @@ impl Member {
     /// Returns an unused positive lease id. Source: etcd v3.7.1 v3_server.go LeaseGrant.
     pub(super) fn pick_lease_id(&mut self) -> i64 {
         loop {
+            // The id comes from the generator of request ids, with the sign bit cleared.
             let id = (self.ids.next() & (u64::MAX >> 1)).cast_signed();
             if id != 0 && !self.stores.lessor.exists(LeaseId(id)) {
                 return id;

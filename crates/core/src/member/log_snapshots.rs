@@ -103,7 +103,7 @@ impl Member {
         let due = is_forced
             || entries > self.config.snapshot_count
             || entries > 0 && self.log_snapshots.log_bytes > log_bytes_max;
-        // The configuration stored with it must be the one at its index.
+        // The snapshot stores the current configuration, so it must wait until the last change of it is durable.
         if self.log_snapshots.is_saving
             || !due
             || self.log_snapshots.conf_index > durable.index
@@ -145,11 +145,13 @@ impl Member {
     /// Handles a snapshot file that is durable under its name: records the snapshot in the write-ahead log, so that
     /// older segments can be released. Skips a snapshot of this member if a received one has overtaken it.
     pub fn handle_snapshot_saved(&mut self, index: u64, term: u64) {
+        // The file of a received snapshot has its own WAL record waiting, which this call releases.
         if self.finish_saving_snapshot(index, term) {
             return;
         }
         self.log_snapshots.is_saving = false;
-        // A received snapshot may be newer. Its mark must not be followed by an older one.
+        // A received snapshot may be newer than this one. In the WAL, an older snapshot record must not follow a newer
+        // one.
         if index <= self.log_snapshots.last_mark || self.is_installing() {
             return;
         }
@@ -183,7 +185,8 @@ impl Member {
     }
 
     /// Removes entries from the log in memory that no follower should need any more, if enough were applied since the
-    /// last time or the log is too large.
+    /// last time or the log is too large. Keeps the entries after a snapshot that is being sent, and those that a
+    /// replicating follower still lacks, as far as the limits of memory allow.
     pub(super) fn compact_log(&mut self) {
         let is_due =
             self.applied.index >= self.log_snapshots.compacted_at + self.config.bounds.trim_entries;
@@ -215,8 +218,9 @@ impl Member {
         self.outgoing_snapshots.first_index().unwrap_or(u64::MAX)
     }
 
-    /// Lowers the compaction index `point` to the last entry of the slowest follower that is replicating, within the limits
-    /// `catchup_entries` and `held_bytes`. Under large writes, more may be in flight to a follower than is kept for an absent one.
+    /// Lowers the compaction index `point` to the last entry of the slowest follower that is replicating, within the
+    /// limits `catchup_entries` and `held_bytes`. Under large writes, even a healthy follower can lag by more bytes
+    /// than are normally kept, and it would then need a snapshot.
     fn spare_replicating_followers(&self, point: u64) -> u64 {
         if !self.is_leader() {
             return point;

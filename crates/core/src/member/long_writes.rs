@@ -92,7 +92,8 @@ impl Member {
         self.long_writes.job.take()
     }
 
-    /// Applies the entry of a finished job, and the entries that have waited for it.
+    /// Handles the result of a job: applies the entry of a long write, and then the entries that have waited for it.
+    /// The result of a pause has no progress, and only lets applying continue.
     #[doc(hidden)]
     pub fn handle_long_write(&mut self, mut result: LongWriteResult) {
         let Some(turn_work) = self.long_writes.turn_work else {
@@ -102,6 +103,8 @@ impl Member {
             return;
         }
         let writes = &mut self.long_writes;
+        // Keys that the write has deleted are first detached from their leases, as many in each turn as the budget
+        // allows.
         let has_more_to_detach = result.detach_some(&mut self.stores.lessor, turn_work);
         if has_more_to_detach {
             // The same result comes back in the next turn.
@@ -114,6 +117,7 @@ impl Member {
             writes.read_ahead_index = writes.read_ahead_index.max(result.read_ahead_index);
             let entry = &self.backlog[0];
             let backend = &self.stores.backend;
+            // A job that has only checked permissions has written nothing, and so has no transaction.
             let txn = result
                 .txn
                 .unwrap_or_else(|| backend.begin_apply(entry.index, entry.term));

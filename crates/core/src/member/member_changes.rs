@@ -15,8 +15,9 @@ use crate::waiters::Waiter;
 use crate::{ChangeError, Error, MemberChange, SubmitResult, Token};
 
 impl Member {
-    /// Adds the entry for a member change to `entries` if the change passes etcd's checks. Otherwise replies with the
-    /// error. A promotion needs this member to lead, and first waits until all committed entries are applied.
+    /// Adds the entry for a member change to `entries`, and registers its waiter, if the change passes etcd's checks.
+    /// Otherwise replies with the error. A promotion needs this member to lead, and first waits until all committed
+    /// entries are applied. A shadow, which is a copy of another cluster, allows no changes.
     pub(super) fn change_members(
         &mut self,
         token: Token,
@@ -38,6 +39,7 @@ impl Member {
                 return self.reply(token, SubmitResult::Failed(error));
             }
         }
+        // The wall clock, which goes into the id of a new member.
         let unix_s = (self.config.start_unix_ms + (self.now_ms - self.started_ms)) / 1_000;
         let checked = self.check_change(&change, unix_s);
         if let Err(error) = checked.and_then(|()| self.check_addresses(&change)) {
@@ -55,7 +57,8 @@ impl Member {
         let waiter = Waiter::Change {
             token,
             id,
-            // An update is never proposed again, because a second one would not be rejected.
+            // The data is kept to propose the change again if it is lost. That is safe because a duplicate is rejected
+            // when it is applied. A duplicate update would not be, so an update is never proposed again.
             data: (!is_update).then(|| data.clone()),
         };
         self.callers
@@ -124,6 +127,7 @@ impl Member {
     pub(super) fn append_conf_changes(&mut self, mut entries: Vec<Entry>) -> bool {
         let own = self.config.member_id.0;
         let raft = &mut self.node.raft;
+        // As in raft, a leader takes no proposals once it is removed, or during a leader transfer.
         if raft.prs().get(own).is_none() || raft.lead_transferee.is_some() {
             return false;
         }

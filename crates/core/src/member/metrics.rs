@@ -106,6 +106,7 @@ impl Member {
         if is_slow {
             self.shared_status.metrics().slow_applies.add(1);
         }
+        // Only slow or failed requests are logged, and only while few log events are pending.
         if (!is_slow && succeeded(result)) || self.actions.notices.len() >= REQUEST_EVENTS_MAX {
             return;
         }

@@ -7,7 +7,8 @@ use crate::waiters::{Caller, Waiter};
 use crate::{Error, Request, SubmitResult};
 
 impl Member {
-    /// Proposes this member's NOSPACE alarm. As in etcd, the callers in `over_quota` get their reply only after it.
+    /// Proposes this member's NOSPACE alarm. `over_quota` are the callers whose requests exceeded the quota. As in
+    /// etcd, they get their error only after the alarm is applied, so each is registered as a waiter under a new id.
     pub(super) fn raise_nospace_alarm(&mut self, over_quota: Vec<Caller>) {
         self.actions.notices.push(LogEvent::QuotaExceeded);
         let mut waiter_ids = Vec::with_capacity(over_quota.len());

@@ -68,7 +68,7 @@ impl Default for MemberOptions {
 }
 
 impl Member {
-    /// Applies the options, and the committed entries of the recovered log.
+    /// Applies the options and starts the member, which applies the committed entries of the recovered log.
     pub(super) fn start_with(&mut self, options: MemberOptions) {
         let MemberOptions {
             history: lineage,
@@ -103,7 +103,8 @@ impl Member {
 
         self.start();
 
-        // The recovered entries are applied without jobs or measurements, and the history checks need their result.
+        // These options are set only after the start. The recovered entries must be applied without jobs or
+        // measurements, and the checks of the history need the state after them.
         self.long_writes.turn_work = turn_work;
         self.set_stopwatch(stopwatch);
         if expects_member_lists {

@@ -13,9 +13,11 @@ use crate::raft_conversion::message_from_raft;
 pub(super) struct LastAcknowledgement(Option<(u64, u64, u64)>);
 
 impl LastAcknowledgement {
-    /// Records a response to an append. Returns true if it only confirms a new commit index, for which no leader waits.
+    /// Records a response to an append. Returns true if it repeats the previous acknowledgement with only a higher
+    /// commit index. The caller then drops it, because the leader does not wait for it.
     ///
-    /// If the earlier response was lost, the leader appends again after a heartbeat. That commits nothing, so it gets its response.
+    /// This is safe even if the previous acknowledgement was lost. The leader then appends again after a heartbeat,
+    /// without raising the commit index, and the response to that is sent.
     fn is_repeated_by(&mut self, response: &Message) -> bool {
         if response.reject {
             self.0 = None;
@@ -32,12 +34,20 @@ impl LastAcknowledgement {
 }
 
 impl Member {
-    /// Sends the messages that may go now, and returns those that must wait for the log. Drops those to removed members
-    /// and to members with another history. `after_log` is true for raft's persisted messages.
+    /// Sends the messages that may go now, and returns those that must wait for the log. `after_log` is true for raft's
+    /// persisted messages. Drops acknowledgements that only repeat an earlier one, and messages to members that are
+    /// removed, have another history, or have not exchanged lineage summaries yet. A dropped snapshot is reported to
+    /// raft as failed.
     ///
     /// While a change of term or vote is not durable, all messages wait: a member that forgot it could lead the same
     /// term twice. Otherwise, only members that do not lead wait, with acknowledgements of entries, vote requests and
     /// votes.
+    ///
+    /// Some messages are changed on the way:
+    /// - A proposal that is bound to a term has it in `log_term`, because raft allows none in `term`. It is moved
+    ///   there.
+    /// - A ReadIndex response gets back the follower's own request id.
+    /// - The commit of a member's removal is hidden until it is durable, or else the message waits for that.
     pub(super) fn send(&mut self, messages: Vec<Message>, after_log: bool) -> Vec<raftpb::Message> {
         let mut delayed = Vec::new();
         for mut message in messages {
@@ -97,7 +107,7 @@ fn must_follow_sync(kind: MessageType) -> bool {
 }
 
 /// Appends a message to `to`. A successful `MsgAppResp` replaces the last message instead, if that is one to the same
-/// leader in the same term, with no higher index.
+/// leader in the same term, with no higher index: the newer acknowledgement includes the older one.
 pub(super) fn push_message(to: &mut Vec<raftpb::Message>, message: raftpb::Message) {
     let kind = Some(raftpb::MessageType::MsgAppResp.into());
     let is_acknowledgement = |m: &raftpb::Message| m.r#type == kind && m.reject != Some(true);

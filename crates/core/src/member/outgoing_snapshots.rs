@@ -83,6 +83,7 @@ impl OutgoingSnapshots {
                 .get(*id)
                 .map_or(u64::MAX, |progress| progress.matched);
             let is_behind = matched < snapshot.index.max(compact_index);
+            // Entries that the follower has received since the snapshot need not be kept any more.
             snapshot.index = snapshot.index.max(matched);
             is_behind && now_ms < snapshot.ends_ms
         });
@@ -104,6 +105,7 @@ impl Member {
         match self.stores.backend.read() {
             Ok(state) if is_current && !waits => {
                 self.outgoing_snapshots.add(to, index, self.now_ms);
+                // etcd before 3.7 needs the members in the message itself, in the format of its v2 store.
                 let cluster = &self.stores.cluster;
                 let data = snapshot_data(cluster.members(), cluster.removed(), cluster.version());
                 message.mut_snapshot().data = data.into();
@@ -131,9 +133,9 @@ impl Member {
         self.process_ready();
     }
 
-    /// Drops records of snapshots that take too long, and of those whose follower has caught up; all of them if this
-    /// member does not lead. Until then, the follower needs the entries that were written meanwhile, or it would need
-    /// another snapshot at once.
+    /// Stops keeping the log for snapshots that take too long, and for those whose follower has caught up; for all of
+    /// them if this member does not lead. The log is kept until then because the follower needs the entries that were
+    /// written during the transfer, or it would need another snapshot at once.
     pub(super) fn expire_outgoing_snapshots(&mut self) {
         if self.outgoing_snapshots.len() == 0 {
             return;

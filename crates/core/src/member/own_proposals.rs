@@ -9,7 +9,7 @@ use crate::{Request, internal_raft_request};
 
 impl Member {
     /// Proposes the periodic requests: expired leases, lease checkpoints, the cluster version, auto compaction, and
-    /// this member's attributes.
+    /// this member's attributes. A shadow, which is a copy of another cluster, proposes only its attributes.
     pub(super) fn propose_periodic_requests(&mut self) {
         let mut entries = Vec::new();
         // A shadow has the leases, the history and the version of its source.

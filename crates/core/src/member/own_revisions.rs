@@ -144,6 +144,7 @@ impl Member {
             return;
         }
         let kept_author = state.proposed.remove(&id);
+        // An entry that has changed no key creates no revision, so there is nothing to report.
         let events = self.stores.kv.newest_events();
         let Some(events) = events.filter(|events| events.main > revision_before) else {
             return;
@@ -174,7 +175,9 @@ impl Member {
         });
     }
 
-    /// Notes the revisions after `revision_before` that an installed snapshot has brought.
+    /// Records the revisions after `revision_before` that an installed snapshot has brought, and whose authors
+    /// therefore cannot be reported. Also counts this member's unapplied requests that may be among them, each only
+    /// once.
     pub(super) fn skip_own_revisions(&mut self, revision_before: i64) {
         let revisions = revision_before + 1..=self.stores.kv.current_revision();
         let Some(state) = &mut self.own_revisions else {

@@ -33,6 +33,7 @@ impl PauseDetector {
     pub(super) fn new(now_ms: u64) -> Self {
         Self {
             last_tick_ms: now_ms,
+            // The start does not count as a pause. Half of the maximum leaves room for counting on.
             steady_ticks: usize::MAX / 2,
             is_resuming: false,
             leadership_check: None,
@@ -66,7 +67,7 @@ impl Member {
     }
 
     /// Sends the ReadIndex request that checks this member's leadership after a pause, if a check is pending and raft
-    /// can accept the request.
+    /// can accept the request. Drops the check if this member no longer leads.
     pub(super) fn request_leadership_confirmation(&mut self) {
         if !self.is_leader() {
             self.pause_detector.leadership_check = None;
@@ -133,8 +134,9 @@ impl Member {
         self.pause_detector.is_resuming || self.was_paused()
     }
 
-    /// Returns true if this leader can assume that it still leads. Either a quorum has confirmed it, or it has run so
-    /// long without a pause that raft would have noticed the loss of the quorum.
+    /// Returns true if this leader can assume that it still leads. After a pause it must have run for an election
+    /// timeout, in which raft would have noticed the loss of the quorum. If a quorum has confirmed it,
+    /// `RESUME_GRACE_TICKS` are enough, in which it handles the lease renewals that arrived during the pause.
     pub(super) fn has_recent_quorum(&self) -> bool {
         let ticks_needed = if self.pause_detector.is_confirmed {
             RESUME_GRACE_TICKS

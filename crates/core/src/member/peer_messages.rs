@@ -42,6 +42,7 @@ impl Member {
                 self.handle_snapshot_rejected(snapshot_index);
             }
         }
+        // The messages may have made a leader known, through which this member can now publish its name and URLs.
         if !self.has_failed() && !self.is_suspended() {
             self.publish_when_due();
         }
@@ -63,9 +64,13 @@ impl Member {
         let own = self.config.member_id;
         let kind = message_validation::validate(&message, own, |id| cluster.is_removed(id))?;
         self.check_sender(&message)?;
+        // Dropped without an error: messages of a peer that is not known to share this history, and all messages while
+        // this member is suspended because it has lost its files.
         if !self.admit_by_lineage(&message) || self.drop_if_suspended(&message) {
             return Ok(());
         }
+        // Likewise: messages to a new initial member that must check the sender's member list first, and stale
+        // rejections.
         if !self.admit_message(&message) || self.is_outdated_rejection(kind, &message) {
             return Ok(());
         }
@@ -94,7 +99,8 @@ impl Member {
                 entries: message.entries.into(),
                 ends_ms: self.now_ms + self.config.request_timeout_ms(),
             }),
-            // The leader sends the entries again, as after a lost message. Its heartbeats still arrive.
+            // Too much is unflushed, so new entries are dropped. The leader sends them again, as after a lost message,
+            // and its heartbeats still arrive.
             MessageType::MsgAppend if !message.entries.is_empty() && self.is_flush_far_behind() => {
             }
             // Raft would drop the request, so it waits for this leader's first commit.
@@ -117,8 +123,11 @@ impl Member {
         Ok(())
     }
 
-    /// Lets a heartbeat commit nothing unless this log ends with an entry of its sender. The leader commits what this member
-    /// has acknowledged, but an older copy of its data may have other entries there. Appends commit only what they match.
+    /// Keeps a heartbeat from advancing the commit index, unless this log ends with an entry of the sender's term.
+    ///
+    /// A heartbeat commits the entries that this member has acknowledged, without comparing them. If the member was
+    /// restarted from an older copy of its data, it may have other entries at those indexes. Appends are safe, because
+    /// they commit only entries that match.
     fn limit_heartbeat_commit(&self, heartbeat: &mut raftpb::Message) {
         let log = &self.node.raft.raft_log;
         if log.last_term() != heartbeat.term() {
@@ -126,8 +135,9 @@ impl Member {
         }
     }
 
-    /// Rejects members with another history. A leader that is the only voter also rejects unknown members: nobody can
-    /// have been added without it, and it would follow the leader of another cluster.
+    /// Rejects members with another history. A leader that is the only voter also rejects unknown members: none can
+    /// have been added without its knowledge, so the sender belongs to another cluster, and its term could depose this
+    /// leader. Messages without a term cannot do that, and pass.
     fn check_sender(&self, message: &raftpb::Message) -> Result<(), RejectReason> {
         let from = message.from();
         if !self.may_communicate_with(from) {
@@ -142,8 +152,12 @@ impl Member {
         }
     }
 
-    /// Returns true if a follower rejects entries that it has already acknowledged. Either the rejection is old, or the
-    /// follower has lost these entries. The follower notices a loss only if the leader does not send them again.
+    /// Returns true if a follower rejects an append at an index that it has already acknowledged. The caller then drops
+    /// the rejection, so that this leader does not send the acknowledged entries again.
+    ///
+    /// Usually the rejection is just old. Otherwise the follower has lost these entries, and sending them again would
+    /// hide that. Without them, the follower gets heartbeats that commit entries which it lacks, detects the loss, and
+    /// stops.
     ///
     /// Source: raft v3.7.0 tracker/progress.go `MaybeDecrTo`. Raft 0.7.0 lacks this check.
     fn is_outdated_rejection(&self, kind: raftpb::MessageType, message: &raftpb::Message) -> bool {
@@ -155,9 +169,14 @@ impl Member {
         progress.is_some_and(|p| p.matched > 0 && message.index() <= p.matched)
     }
 
-    /// Rejects messages that refer to entries beyond this log (`Ahead`), that contradict committed entries
-    /// (`Conflict`), or that must wait for an installation or a removal (`Busy`). They would crash raft, or change
-    /// committed entries.
+    /// Rejects messages that refer to entries beyond this log (`Ahead`), or that contradict committed entries
+    /// (`Conflict`). They would crash raft, or change committed entries.
+    ///
+    /// Also rejects messages that cannot be handled while applying is blocked (`Busy`): snapshots, further entries once
+    /// the log in memory is full, and `MsgTimeoutNow` during the installation of a snapshot or the sync of a removal.
+    ///
+    /// For the detection of lost data, each append is recorded, and a valid heartbeat discards the evidence of earlier
+    /// `Ahead` rejections.
     fn check_against_log(
         &mut self,
         kind: raftpb::MessageType,

@@ -95,8 +95,8 @@ impl PendingProposals {
 const FAR_BEHIND_BYTES_MIN: u64 = 16 << 20;
 
 impl Member {
-    /// Returns true if twice as much is unflushed as makes this member's own writes wait. It then takes no entries from other
-    /// members either: they would be applied faster than they are flushed, and fill its memory.
+    /// Returns true if the unflushed data is twice the amount at which this member's own writes wait. It then takes no
+    /// entries from other members either: they would be applied faster than they are flushed, and fill its memory.
     #[doc(hidden)]
     pub fn is_flush_far_behind(&self) -> bool {
         let flushes = self.config.bounds.unflushed_flushes.saturating_mul(2);
@@ -109,8 +109,9 @@ impl Member {
         self.is_flush_far_behind() || self.is_apply_far_behind()
     }
 
-    /// Passes proposals of another member to raft, or keeps them for the next leader or until this one catches up. Their proposer
-    /// gets no response if they are dropped, as for a lost message.
+    /// Passes proposals of another member to raft, or keeps them for the next leader or until this one catches up.
+    /// Drops them if they are bound to a term that this member does not lead, or if their caller has timed out. Their
+    /// proposer gets no response if they are dropped, as for a lost message.
     pub(super) fn handle_forwarded(&mut self, forwarded: Forwarded) {
         let is_outdated = forwarded.bound_term.is_some_and(|t| !self.leads_in(t));
         if is_outdated || self.now_ms > forwarded.ends_ms {

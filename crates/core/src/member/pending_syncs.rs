@@ -93,7 +93,7 @@ impl PendingSyncs {
     }
 
     /// Removes the writes up to `ticket`, and those directly after it that need no sync. Returns the work that waited
-    /// for them.
+    /// for them. If one of them was a Ready, the stall timer restarts for the next write.
     pub(super) fn finish(&mut self, ticket: u64, now_ms: u64) -> SyncedWrites {
         let mut synced = SyncedWrites::default();
         let is_synced = |write: &mut PendingSync| write.ticket <= ticket || !write.on_disk;

@@ -24,10 +24,12 @@ impl Member {
         let mut is_probe_lost = false;
         if let Some(progress) = self.unanswered_probe(&response) {
             if response.get_msg_type() == MessageType::MsgHeartbeatResponse {
-                // A follower acknowledges any empty append below its commit index. Until it has matched this log once, it
-                // needs the entries to detect a leader that contradicts them.
+                // A follower acknowledges any empty append below its commit index without comparing logs. So a follower
+                // that has never matched this log and has committed that far still gets the entries: it needs them to
+                // detect a leader that contradicts its committed ones.
                 repeats_probe = progress.matched > 0 || response.commit < progress.next_idx;
             } else {
+                // The follower has acknowledged the empty probe without advancing, so it never got the entries.
                 is_probe_lost = !response.reject && response.index <= progress.matched;
             }
         }

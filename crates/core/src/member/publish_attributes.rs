@@ -19,8 +19,8 @@ impl Member {
     /// Proposes this member's name and client URLs, unless that is done or under way, or there is no leader.
     ///
     /// After most restarts the store already contains the same name and URLs. A linearizable read is enough then, and no entry is
-    /// proposed: other members that have lost their data can still see that they lack what this member has, see
-    /// [`data_loss`](super::data_loss).
+    /// proposed. Such an entry would also mark this member as started on members that have lost their data, and so hide
+    /// their loss; see [`data_loss`](super::data_loss).
     ///
     /// Differs from etcd, which proposes an entry at every start.
     pub(super) fn publish_when_due(&mut self) {
@@ -28,6 +28,7 @@ impl Member {
             return;
         }
         self.publish_state = PublishState::Proposed;
+        // From now on, a member list that shows this member as started is no evidence of lost data.
         self.data_loss.record_publishing();
         if self.is_published() {
             let caller = self.caller(OWN_READ);

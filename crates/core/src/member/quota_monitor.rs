@@ -101,8 +101,10 @@ impl QuotaMonitor {
 }
 
 impl Member {
-    /// Returns the members whose [`QuotaUsage`] and condition the driver must request now, if this member needs them.
-    /// Call it after a tick, and pass the responses to [`Self::handle_member_quotas`] and `handle_member_conditions`.
+    /// Returns the members whose [`QuotaUsage`] and condition the driver must request now. Returns `None` unless this
+    /// member leads others and a request is due. `is_quorate` says whether a member runs Quorate, since etcd cannot
+    /// respond. Call it after a tick, and pass the responses to [`Self::handle_member_quotas`] and
+    /// `handle_member_conditions`.
     #[doc(hidden)]
     pub fn take_quota_request(
         &mut self,
@@ -152,7 +154,8 @@ impl Member {
         }
     }
 
-    /// Notes the beginning or the end of a NOSPACE alarm after an applied batch.
+    /// Notes the beginning or the end of a NOSPACE alarm after an applied batch, and whether an active alarm was raised
+    /// before this member's start.
     pub(super) fn record_alarms(&mut self, effects: &Effects) {
         if !self.track_alarm() {
             return;
@@ -177,6 +180,7 @@ impl Member {
             return;
         }
         let monitor = &self.quota_monitor;
+        // The leader takes one step at a time: it decides again only after its last proposal is applied.
         if !monitor.alarm.is_active
             || monitor.keeps_alarms
             || self.applied.index < monitor.proposed_index
@@ -209,6 +213,8 @@ impl Member {
         let full_members = || usages.iter().filter(|usage| usage.space == Space::Full);
         let is_any_freed = usages.iter().any(|usage| usage.space == Space::Freed);
         let alarm = &mut self.quota_monitor.alarm;
+        // A member that was full has space again, and none is full any more. If a client has made the space, the alarm
+        // stays for `DISARM_DELAY_MS`.
         if is_any_freed && full_members().next().is_none() {
             let freed_ms = *alarm.freed_ms.get_or_insert(self.now_ms);
             if !alarm.has_compacted && self.now_ms < freed_ms + DISARM_DELAY_MS {
@@ -217,7 +223,8 @@ impl Member {
             return self.end_alarms();
         }
         alarm.freed_ms = None;
-        // The last compaction may still free enough, until it has finished here and on a member that is still full.
+        // The last compaction may still free enough space. So another one is considered only after it has finished,
+        // both here and on a member that is still full.
         let is_full_after_compaction = own_usage.compacted_revision.is_some()
             && full_members().any(|usage| usage.compacted_revision == Some(compact_revision));
         let smallest_quota = full_members().filter_map(|usage| usage.limit_bytes).min();
@@ -237,6 +244,7 @@ impl Member {
         if monitor.alarm.is_active && !is_active {
             monitor.alarm = AlarmState::default();
             monitor.reports.clear();
+            // Resets the size at which a request was last rejected, so that it does not count for the next alarm.
             self.quota.take_full_bytes();
         }
         monitor.alarm.is_active = is_active;
@@ -271,6 +279,8 @@ impl Member {
             let alarm = &mut monitor.alarm;
             alarm.full_bytes = alarm.full_bytes.max(measured_bytes).max(rejected_at_bytes);
         }
+        // `full_bytes` is 0 unless this member was full during the current alarm. It then counts as full until its
+        // database has shrunk below that size and is no longer nearly full.
         let space = match monitor.alarm.full_bytes {
             // This member may have been full before its restart.
             0 if monitor.alarm.is_from_before_start => Space::Freed,
@@ -286,8 +296,9 @@ impl Member {
         }
     }
 
-    /// Returns the size of the tombstones that the last compaction had to keep during an alarm, which do not count as used space.
-    /// Returns 0 unless all history is compacted. Each call continues a survey of the keys, and returns 0 until that is complete.
+    /// Returns the size of the tombstones that the last compaction had to keep during an alarm, which do not count as
+    /// used space. Returns 0 unless all history is compacted. The size is measured by a scan of the keys (a survey)
+    /// that advances one step with each call; the result is 0 until that is complete.
     fn kept_bytes(&mut self) -> u64 {
         let alarm = &mut self.quota_monitor.alarm;
         if !alarm.is_active || self.shared_status.is_compacting() {
@@ -344,8 +355,10 @@ impl Member {
         requests
     }
 
-    /// Returns the compaction that ends the alarm of a member with this quota, if the keys deleted during the alarm would suffice for
-    /// that. Returns `None` if automatic compaction is on, or until the survey and the delay are over.
+    /// Returns the compaction that ends the alarm of a member with this quota, if the keys deleted during the alarm
+    /// would suffice for that. A scan of the history (a survey), which advances one step with each call, measures how
+    /// much a compaction would free. Returns `None` if automatic compaction is on, or until the survey and
+    /// `COMPACTION_DELAY_MS` are over.
     fn compact_deletions(&mut self, limit_bytes: i64) -> Option<Request> {
         let alarm = &mut self.quota_monitor.alarm;
         let reader = self.stores.kv.reader();

@@ -19,6 +19,7 @@ pub struct RecoveredLog {
     pub conf_state: raftpb::ConfState,
 }
 
+/// Returns raft's settings for a member that has applied the entries up to the index `applied`.
 pub(super) fn raft_config(config: &Config, applied: u64) -> raft::Config {
     raft::Config {
         id: config.member_id.0,
@@ -39,7 +40,8 @@ pub(super) fn raft_config(config: &Config, applied: u64) -> raft::Config {
 ///
 /// At a start, raft adds its voters one by one, and visits all others for each. This takes many seconds for ten
 /// thousand voters. Only a change to a joint configuration adds all of them at once. So with many voters, raft starts
-/// in a joint configuration whose outgoing voter is the first one, and leaves it at once.
+/// in a joint configuration whose outgoing voter is the first one, and leaves it at once. "Many" means more than
+/// `few_voters`.
 ///
 /// # Errors
 /// Returns an error if raft rejects its configuration or the log.
@@ -59,6 +61,7 @@ pub(super) fn start_raft(
         ..conf_state.clone()
     });
     let mut node = RawNode::new(config, log, logger)?;
+    // An empty change leaves the joint configuration.
     node.apply_conf_change(&ConfChangeV2::default())?;
     node.mut_store().set_conf_state(conf_state);
     Ok(node)

@@ -108,7 +108,8 @@ impl Member {
         for entry in request.mut_entries() {
             entry.data = [&request_id, &entry.data[..]].concat().into();
         }
-        // Raft's other mode responds at once, without a round of heartbeats.
+        // With `LeaseBased`, raft responds at once, without a round of heartbeats. It is switched on for this request
+        // only.
         if self.is_quorum_with(request.from) {
             self.node.raft.read_only.option = ReadOnlyOption::LeaseBased;
         }

@@ -163,7 +163,8 @@ impl Member {
         true
     }
 
-    /// Asks the driver to install a received snapshot, now that it is durably recorded in the log.
+    /// Asks the driver to install a received snapshot, now that it is durably recorded in the log. The old backend
+    /// gives up its file's path, which the new database takes over.
     pub(super) fn start_install(&mut self, position: EntryId) {
         let EntryId { index, term } = position;
         // Raft treats the snapshot as applied from now on, so that it can vote and lead. Later entries wait in the backlog.
@@ -180,6 +181,8 @@ impl Member {
     /// Readers, leases, users, alarms, members, applied index and configuration change at once. Then the member applies
     /// the entries that were committed meanwhile. If the new stores have the wrong applied index, the member fails and
     /// returns them.
+    ///
+    /// The new auth store adopts the readers of the old one. Their tokens stay valid if the auth revision is unchanged.
     ///
     /// # Panics
     /// Panics if no installation was requested.
@@ -223,11 +226,14 @@ impl Member {
         self.reset_compactions();
         self.update_cluster_status();
         self.finish_publishing_by_snapshot();
+        // The entries that the snapshot covers are never applied here, so everything that tracks single entries skips
+        // them.
         self.skip_lineage();
         self.skip_own_revisions(old.kv.current_revision());
         self.forget_bound_writes();
         self.shared_status.set_alarms(self.stores.alarm_list());
         self.shared_status.set_applied(applied.index);
+        // The members may have changed in any way, so all connections are set up again.
         self.actions.peers.push(PeerChange::Clear);
         self.add_peers();
         self.actions.published = true;

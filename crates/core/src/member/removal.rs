@@ -153,10 +153,13 @@ impl Member {
         }
     }
 
-    /// Proposes the removal of this member after the leader transfer, whoever leads then.
+    /// Proposes the removal of this member after the leader transfer, whoever leads then. Repeats the proposal every
+    /// election timeout, until it is applied, its callers have timed out, or it is in the log of this member as the
+    /// leader.
     ///
-    /// A leader rejects member changes until it has applied the entries that were in its log when it was elected. It
-    /// should have done so when the first entry of its term is applied here.
+    /// A leader rejects member changes until it has applied the entries that were in its log when it was elected. So
+    /// the proposal waits until an entry of the current term is applied here, by when the leader should have done the
+    /// same.
     pub(super) fn propose_self_removal(&mut self) {
         let Some(removal) = &mut self.pending_removals.own else {
             return;

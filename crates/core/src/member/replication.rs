@@ -57,6 +57,7 @@ impl Member {
             if self.refuse_if_suspended(&submission) {
                 continue;
             }
+            // Proposals are collected into one batch for raft. A large batch is cut here, so that it fits into the log.
             if entry_bytes > self.config.bounds.proposed_bytes {
                 self.propose(std::mem::take(&mut entries));
                 self.process_ready();
@@ -112,6 +113,7 @@ impl Member {
             mut raw,
             identity,
         } = proposal;
+        // The client that made the request. It is kept below, and reported with the revision that the request creates.
         let author = self.take_announced(token, &request);
         if self.data_loss.is_failure_scheduled() {
             return self.reply(token, SubmitResult::Failed(Error::Stopped));
@@ -133,9 +135,11 @@ impl Member {
             && grant.id == 0
         {
             grant.id = self.pick_lease_id();
+            // The request has changed, so its original encoding no longer applies.
             raw = None;
         }
         let data = internal_raft_request::encode(id, &identity, &request, raw.as_ref());
+        // A shadow copies the writes of another cluster, so it must accept entries of any size.
         if data.len() > self.config.max_request_bytes && !self.shared_status.is_shadow() {
             return self.reply(token, SubmitResult::Failed(Error::RequestTooLarge));
         }
@@ -189,7 +193,8 @@ impl Member {
             return self.pending_proposals.add(entries);
         }
         if self.is_leadership_moving() {
-            // The next leader gets the proposals with waiting callers. This leader's internal proposals are not for the next one.
+            // Proposals with waiting callers are kept for the next leader. This leader's internal proposals are not
+            // kept.
             let is_awaited = |e: &mut Entry| self.callers.waiters.has_caller(entry_id(e));
             self.pending_proposals
                 .add(entries.extract_if(.., is_awaited));
@@ -225,8 +230,8 @@ impl Member {
         }
     }
 
-    /// Passes entries to raft. A leader keeps back its own removal, and transfers leadership first. Returns false if
-    /// raft rejects the entries; then none of them is in the log.
+    /// Passes entries to raft. A leader appends configuration changes itself, and keeps back its own removal until it
+    /// has transferred leadership. Returns false if raft rejects the entries; then none of them is in the log.
     pub(super) fn step_proposal(&mut self, mut entries: Vec<Entry>) -> bool {
         let is_change = |e: &Entry| e.get_entry_type() != EntryType::EntryNormal;
         if !self.is_leader() || !entries.iter().any(is_change) {
@@ -289,8 +294,8 @@ impl Member {
         self.finish_apply_waits();
     }
 
-    /// Processes one raft Ready: sends its messages, hands its entries to the log, and applies its committed entries or
-    /// adds them to the backlog.
+    /// Processes one raft Ready: handles a change of role and the responses to ReadIndex requests, sends its messages,
+    /// hands its entries to the log, and applies its committed entries or adds them to the backlog.
     fn process_next_ready(&mut self) {
         let mut ready = self.node.ready();
         if let Some(state) = ready.ss() {
@@ -299,6 +304,7 @@ impl Member {
             self.handle_role_change(leader, role);
         }
         for state in ready.take_read_states() {
+            // The context is the request id. It belongs to a leadership check after a pause, or to a batch of reads.
             if let Ok(id) = <[u8; 8]>::try_from(&state.request_ctx[..]) {
                 let id = u64::from_be_bytes(id);
                 self.confirm_leadership(id);
@@ -322,9 +328,12 @@ impl Member {
         let messages = ready.take_messages();
         let persisted_messages = ready.take_persisted_messages();
         let committed = ready.take_committed_entries();
+        // If the Ready has a snapshot from the leader, the log in memory restarts after it.
         let snapshot = self.reset_log(ready.snapshot());
         self.node.mut_store().append(entries.clone());
         self.node.advance_append_async(ready);
+        // The commit of another member's removal must be durable before it is applied or announced, so it forces a
+        // sync. This must be known before the messages are sent.
         let commits_removal = self.pending_removals.scan_committed(
             self.node.store(),
             self.node.raft.raft_log.committed,
@@ -346,7 +355,10 @@ impl Member {
     }
 
     /// Hands the data of a Ready to the write-ahead log, if there is any. Queues the Ready and its delayed messages
-    /// until the write is synced.
+    /// until the write is synced. A Ready without data completes at once, unless earlier writes are still pending.
+    ///
+    /// A received snapshot needs its file on disk before the log may refer to it. So its batch, and all later ones, are
+    /// held back until that file is saved.
     fn persist(&mut self, write: ReadyWrite) {
         let ticket = self.pending_syncs.allocate_ticket();
         if let Some(position) = write.snapshot {
@@ -399,7 +411,8 @@ impl Member {
     }
 
     /// Completes the log writes up to `ticket`, and those directly after them that need no sync: reports them to raft,
-    /// and releases the messages and other work that waited for them.
+    /// and releases the messages and other work that waited for them. Also reports to raft the snapshots that could not
+    /// be sent.
     pub(super) fn finish_syncs(&mut self, ticket: u64) {
         let synced = self.pending_syncs.finish(ticket, self.now_ms);
         for message in synced.messages {

@@ -63,13 +63,14 @@ impl Member {
         }
     }
 
-    /// Refuses a submission that a suspended member cannot serve. Returns true if it has.
+    /// Replies with an error to a submission that a suspended member cannot serve, as the table of this module says.
+    /// Returns true if it has replied, and the caller must skip the submission.
     pub(super) fn refuse_if_suspended(&mut self, submission: &Submission) -> bool {
         if !self.is_suspended() {
             return false;
         }
         let (token, changes_state) = match submission {
-            // A snapshot may need a login, whose token ends with the process anyway.
+            // A login is allowed, because a client may need one to save a snapshot. Its token is not stored anyway.
             Submission::Propose(proposal) => {
                 let is_login = matches!(proposal.request, Request::Authenticate { .. });
                 (proposal.token, !is_login)

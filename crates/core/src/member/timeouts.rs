@@ -48,7 +48,7 @@ impl Member {
             Waiter::Downgrade(caller, DowngradeAction::Cancel) => {
                 self.reply(caller.token, SubmitResult::Done);
             }
-            // Their requests are already rejected, with or without the alarm.
+            // The callers that waited for this NOSPACE alarm get `NoSpace`, whether or not the alarm was raised.
             Waiter::Alarm(refused) => self.reply_no_space(refused),
             Waiter::AwaitingNospaceAlarm(caller) => {
                 self.reply(caller.token, SubmitResult::Failed(Error::NoSpace));
@@ -65,8 +65,10 @@ impl Member {
         }
     }
 
-    /// Fails the waiters whose deadline is over, and drops the queued proposals that nobody waits for. Source: etcd
-    /// v3.7.1 server.go parseProposeCtxErr.
+    /// Fails the waiters whose deadline is over, and drops the queued proposals that nobody waits for.
+    ///
+    /// A request that is still queued on this member will never be applied, and gets `DeadlineExceeded`. Any other may
+    /// still be applied, and gets a timeout error. Source: etcd v3.7.1 server.go parseProposeCtxErr.
     pub(super) fn fail_expired_waiters(&mut self, expired: Vec<(Deadline, Waiter)>) {
         if !expired.is_empty() {
             let pending = self.pending_proposals.ids();
@@ -90,8 +92,8 @@ impl Member {
         self.stalled_writes.retain_awaited(&self.callers.waiters);
     }
 
-    /// Returns the timeout error of a request. It tells whether the request may have been lost with the previous leader
-    /// or connection.
+    /// Returns the timeout error of a request that started at `started_ms`. It tells whether the request may have been
+    /// lost with the previous leader, or with the connection to the leader or, on the leader, to a quorum.
     pub(super) fn timeout_error(&self, started_ms: u64) -> Error {
         let election_timeout_ms = self.config.election_timeout_ms();
         if self
@@ -103,6 +105,7 @@ impl Member {
         let own = self.config.member_id;
         let leader = MemberId(self.node.raft.leader_id);
         let is_connected = if leader.0 == 0 {
+            // Without a leader, no connection can be blamed.
             true
         } else if leader == own {
             let cluster = &self.stores.cluster;

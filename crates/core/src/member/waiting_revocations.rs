@@ -19,8 +19,9 @@ pub(super) struct WaitingRevocations {
 }
 
 impl Member {
-    /// Returns whether the backlog has a revocation of the lease that will succeed. Returns `None` if checking its permissions is
-    /// too much work for this turn.
+    /// Returns whether the backlog of committed but unapplied entries has a revocation of the lease that will succeed:
+    /// its proposer is permitted, and no alarm blocks it. Returns `None` if checking the permissions is too much work
+    /// for this turn. It is always false on a single member, where no other member can have acknowledged a revocation.
     pub(super) fn is_revocation_waiting(&mut self, id: LeaseId) -> Option<bool> {
         if self.backlog.is_empty() || self.is_installing() || self.is_single_member() {
             return Some(false);
@@ -38,7 +39,8 @@ impl Member {
             .partition_point(|entry| entry.index <= waiting.searched_index);
         for entry in self.backlog.range(searched_count..) {
             if !waiting.search(entry) {
-                // The current permissions and alarms do not predict the result of a revocation.
+                // This entry may change permissions or alarms, so the current ones do not predict the result of a
+                // revocation.
                 return Some(false);
             }
         }
@@ -75,6 +77,7 @@ impl WaitingRevocations {
                         .extract_if(earlier, |_, _| true)
                         .for_each(drop);
                 }
+                // These change neither permissions nor alarms.
                 Request::Compaction(_) | Request::LeaseCheckpoint(_) | Request::Authenticate(_) => {
                 }
                 _ => return false,

@@ -6,17 +6,22 @@ use crate::actions::FailureKind;
 use crate::member::introductions::LineageCheck;
 
 impl Member {
-    /// Discards the evidence of member lists where the histories are conclusive, and otherwise stops this member if it must.
+    /// Decides for each member whose member list has shown another history whether this member must stop. A member
+    /// whose history was restarted on purpose never does.
     pub(in crate::member) fn judge_ignored_members(&mut self) {
         for (id, evidence) in self.data_loss.ignored_members.clone() {
             let is_unpublished = self.data_loss.is_unpublished;
             let must_stop = match self.check_lineage_of(id) {
+                // The lineages could be compared directly, which overrules the list.
                 LineageCheck::Conclusive => {
                     self.data_loss.ignored_members.remove(&id);
                     false
                 }
+                // The comparison is still awaited. Only a member that has not published itself yet stops without it.
                 LineageCheck::Pending => is_unpublished && self.may_be_stopped_by(id),
-                // An empty member may list none of the members that its cluster has by now.
+                // Only the list is left as evidence. A member that has lost all data may know none of its cluster's
+                // current members, so it also stops for an unknown peer whose cluster has its own quorum and may have a
+                // leader.
                 LineageCheck::Inconclusive => {
                     let has_live_cluster = evidence.has_own_quorum && self.may_have_leader(id);
                     self.may_be_stopped_by(id) || (is_unpublished && has_live_cluster)
@@ -33,7 +38,9 @@ impl Member {
         }
     }
 
-    /// Returns the kind and the text of the failure after member `id` has shown a loss of data. `what` describes the evidence.
+    /// Returns the kind and the text of the failure after member `id` has shown a loss of data. `what` describes the
+    /// evidence. The kind is `DataLost` if the loss is proven to be this member's, and `Contradicted` if it may be the
+    /// other one's.
     pub(super) fn judge_loss(&self, id: u64, what: &str) -> (FailureKind, String) {
         let Some(both) = self.describe_doubt(id) else {
             return (FailureKind::DataLost, format!("{what}: {ADVICE}"));
@@ -47,9 +54,11 @@ impl Member {
     }
 
     /// Stops this member because it has lost data: at once if it is the only voter or has never published itself with
-    /// its current data, otherwise after half an election timeout. `what` describes the evidence of member `id`.
+    /// its current data, otherwise after half an election timeout, so that the other members can detect the same loss.
+    /// `what` describes the evidence of member `id`.
     fn schedule_failure(&mut self, id: u64, what: &str) {
         let (kind, mut why) = self.judge_loss(id, what);
+        // The others may have added a learner that this member rejected because of its lower limit.
         if self.data_loss.has_rejected_learner {
             why.push_str(", with the highest --max-learners that the cluster has had");
         }

@@ -8,6 +8,7 @@ use crate::history::LineageSummary;
 
 impl Member {
     /// Records that a peer which is starting has another lineage, so that the reason of its exit can be reported.
+    /// Ignores a peer without client data, and one whose lineage is not known to differ.
     pub(super) fn note_starting_peer(&mut self, summary: &LineageSummary) {
         let members = self.stores.cluster.members().count();
         let Some(state) = &mut self.introductions else {
@@ -44,8 +45,12 @@ impl Member {
             || (self.is_sole_voter() && self.is_blank())
     }
 
-    /// Returns true if this member must yield to a peer that has another lineage and a leader. The first member of a grown
-    /// cluster bootstraps alone when it loses its disk, and must not stop the voters that can still form a quorum.
+    /// Returns true if this member may have to yield to a peer that has another lineage and a leader. It never does
+    /// while it has a leader itself.
+    ///
+    /// Neither does it yield to a peer that has bootstrapped a cluster alone, if the other voters can still form a
+    /// quorum. That is what the first member of a grown cluster does when it loses its disk, and it must not stop the
+    /// others.
     pub(super) fn may_be_outvoted_by(&self, summary: &LineageSummary) -> bool {
         if self.has_live_leader() {
             return false;
@@ -72,7 +77,8 @@ impl Member {
         match state.peers.get(&id).map(|peer| peer.acquaintance) {
             None | Some(Acquaintance::Unmet) => LineageCheck::Pending,
             Some(Acquaintance::Foreign(_)) => LineageCheck::Conclusive,
-            // Before its first branch, a lineage is in line with all that have its origin.
+            // A lineage without branches matches every lineage with the same origin, so a match proves nothing before
+            // the first branch.
             Some(Acquaintance::InLine) if !state.lineage.branches.is_empty() => {
                 LineageCheck::Conclusive
             }

@@ -124,7 +124,7 @@ impl Attachments {
         Some(self.items.get(*item).lease)
     }
 
-    /// Attaches the key to the lease, and detaches it from any other lease.
+    /// Attaches the key to the lease in slot `lease`, and detaches it from any other lease.
     pub(crate) fn attach(&mut self, key: &[u8], lease: u32) {
         let hash = self.hasher.hash_one(key);
         let items = &self.items;
@@ -208,7 +208,7 @@ impl Attachments {
         }
     }
 
-    /// Detaches all keys from a lease.
+    /// Detaches all keys from the lease in slot `lease`.
     pub(crate) fn detach_all(&mut self, lease: u32) {
         let mut slot = self.list(lease).head;
         while slot != NIL {

@@ -33,7 +33,8 @@ impl<T: Clone + Default> Chunks<T> {
         self.get(slot).copied().unwrap_or_default()
     }
 
-    /// Returns the value of a slot, for changing it.
+    /// Returns the value of a slot, for changing it. Allocates its chunk if needed, and copies a chunk that a clone
+    /// shares.
     pub(crate) fn get_mut(&mut self, slot: u32) -> &mut T {
         let chunk = slot as usize / CHUNK_SLOTS;
         let offset = slot as usize % CHUNK_SLOTS;

@@ -15,6 +15,7 @@ pub(crate) fn delays_ms(remaining_ms: &[u64], per_second: u64) -> Vec<u64> {
     let mut window_end_ms = window_start_ms.saturating_add(WINDOW_MS);
     let mut leases_in_window: u64 = 0;
     for &remaining in remaining_ms {
+        // A lease that ends after the current window starts a new one.
         if remaining > window_end_ms {
             window_start_ms = remaining;
             window_end_ms = window_start_ms.saturating_add(WINDOW_MS);

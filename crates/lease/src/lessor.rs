@@ -171,8 +171,8 @@ impl Lessor {
         unknown
     }
 
-    /// Creates a lease, with a TTL of at least `Options::min_ttl_s`. If the client has sent id 0, the caller must have chosen
-    /// an id before the request went into the log.
+    /// Creates a lease, with a TTL of at least `Options::min_ttl_s`. On the primary, it starts to expire at once. If
+    /// the client has sent id 0, the caller must have chosen an id before the request went into the log.
     ///
     /// # Errors
     /// [`Error::NotFound`] for id 0, [`Error::TtlTooLarge`], [`Error::Exists`], [`Error::Poisoned`]. Nothing has changed then.
@@ -195,6 +195,7 @@ impl Lessor {
             return Err(Error::Exists);
         }
         let ttl_s = ttl_s.max(self.options.min_ttl_s);
+        // From here on, dropping `txn` without a commit poisons the lessor.
         self.last_change.record(txn);
         txn.put(Table::Lease, &record::key(id), record::encode(id, ttl_s, 0));
         let sequence = self.next_expiry_sequence();
@@ -360,8 +361,9 @@ impl Lessor {
         }
         lease.expiry_sequence = sequence;
         lease.end_ms = now_ms.saturating_add(seconds_to_ms(lease.ttl_s));
-        // A timer that fires before the end of its lease is set again then. That is cheaper than moving it with each renewal. But
-        // a lease that a promotion extended may now end before its timer fires.
+        // The timer is normally left where it is: `expired` sets it again when it fires early, which is cheaper than
+        // moving it with each renewal. It must be moved only if it would fire too late, which happens after a promotion
+        // extended the lease.
         if self
             .expiry_timers
             .time_of(slot)
@@ -428,10 +430,12 @@ impl Lessor {
             };
             let lease = self.leases.get(slot);
             let left_ms = lease.end_ms.saturating_sub(now_ms);
+            // An expired lease is about to be revoked, and needs no checkpoint.
             if left_ms == 0 {
                 continue;
             }
             let remaining_s = i64::try_from(left_ms.div_ceil(1_000)).unwrap_or(i64::MAX);
+            // A lease that was just renewed has its full TTL left, which a new leader would give it anyway.
             if remaining_s < lease.ttl_s {
                 due.push((lease.id, remaining_s));
             }
@@ -445,8 +449,9 @@ impl Lessor {
 
     /// Stores a replicated remaining TTL in the lease; 0 clears it. Does nothing if the lease does not exist.
     ///
-    /// This does not change when the lease ends under this leader, only how long it lives under the next one. With `persist`, the
-    /// value is also written to the backend, so that it survives a restart.
+    /// This does not change when the lease ends under this leader, only how long it lives under the next one. With
+    /// `persist`, the value is also written to the backend, so that it survives a restart. The primary schedules the
+    /// lease's next checkpoint.
     ///
     /// # Panics
     /// The lessor is [poisoned](Error::Poisoned).
@@ -501,7 +506,8 @@ impl Lessor {
         self.slot(id).map(|slot| self.attachments.snapshot(slot))
     }
 
-    /// Returns the keys of those of the leases that exist, for the cost of one [`key_snapshot`](Self::key_snapshot).
+    /// Returns a snapshot of the keys of each of these leases that exists. The snapshots share their memory, so
+    /// together they cost as much as one [`key_snapshot`](Self::key_snapshot).
     #[doc(hidden)]
     pub fn key_snapshots(
         &self,

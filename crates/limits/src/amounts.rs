@@ -8,7 +8,7 @@ const TOO_LARGE: i64 = 1 << 60;
 
 /// Parses a size such as `500MB`, `1.5 GiB` or `64Mi` if `is_size`, and otherwise a count such as `100,000` or `100k`.
 ///
-/// An error is the end of a sentence whose subject is the text.
+/// The error is a phrase that continues a sentence about the text, such as "is too large". An amount of 0 is an error.
 pub(crate) fn parse(text: &str, is_size: bool) -> Result<i64, &'static str> {
     let malformed = if is_size {
         "is not a size; use a value such as 500MB or 1.5GiB"
@@ -58,7 +58,8 @@ fn scale(digits: &str, decimal_places: usize, factor: i128) -> Option<i64> {
     i64::try_from(amount).ok()
 }
 
-/// Returns the digits of a whole number such as `1.5e+06`, which is how Helm prints large numbers.
+/// Rewrites a whole number in exponent notation as plain digits. Returns `None` for any other text. Helm prints large
+/// numbers that way, such as `1.5e+06`.
 fn without_exponent(text: &str) -> Option<String> {
     let (mantissa, exponent) = text.split_once('e')?;
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));

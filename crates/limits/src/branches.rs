@@ -8,8 +8,8 @@ use quorate_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
 
 use crate::decision::{is_exempt, record_bytes};
 
-/// Visits the puts that a request makes if its compares succeed (`succeeds`) or fail. Skips puts that are exempt from limits, and
-/// stops at the first error.
+/// Visits the puts that a request makes if its compares succeed (`succeeds`) or fail. A plain put counts as the success
+/// branch. Skips puts that are exempt from limits, and stops at the first error.
 pub(crate) fn visit_branch<E>(
     request: &Request,
     succeeds: bool,
@@ -48,6 +48,7 @@ pub(crate) fn put_bytes(request: &Request, reader: &Reader) -> i64 {
     for succeeds in [true, false] {
         let Ok(()) = visit_branch::<Infallible>(request, succeeds, |put| {
             bytes += if put.ignore_value {
+                // The put keeps the key's value, so its record is as large as the current one.
                 current_state(put, reader).live
             } else {
                 record_bytes(put)
@@ -58,12 +59,13 @@ pub(crate) fn put_bytes(request: &Request, reader: &Reader) -> i64 {
     bytes
 }
 
+/// Returns the size and the number of old versions that the put's key has now.
 pub(crate) fn current_state(put: &PutRequest, reader: &Reader) -> KeyState {
     reader.key_state(&put.key, Revision::new(reader.current_revision() + 1, 0))
 }
 
-/// Returns false if the compares of a transaction would now select the other branch than `succeeds`. Returns true if that is
-/// unknown, or too costly to find out.
+/// Returns true if the success branch (`succeeds`) or the failure branch of a request is likely to run: its compares
+/// would select that branch now. Also returns true if that is unknown, or too costly to find out.
 pub(crate) fn is_likely(request: &Request, succeeds: bool, reader: &Reader) -> bool {
     let Request::Txn(TxnRequest { compare, .. }) = request else {
         return true;

@@ -51,7 +51,8 @@ pub(crate) fn record_bytes(put: &PutRequest) -> i64 {
     i64::try_from(put.key.len() + put.value.len()).unwrap_or(0) + OVERHEAD_BYTES
 }
 
-/// Returns true for a put that no limit may stop, since history would then stay for ever.
+/// Returns true for the put that Kubernetes makes before each compaction. No limit may stop it, or the history would
+/// never be compacted.
 pub(crate) fn is_exempt(put: &PutRequest) -> bool {
     put.key == COMPACTION_KEY && record_bytes(put) <= TINY_BYTES
 }
@@ -66,7 +67,8 @@ pub(crate) fn estimated_growth(
     if put.ignore_value {
         return None;
     }
-    // The key may be new, or may replace a record of the same size.
+    // The worst case is assumed for each limit: the key may be new, or the put may turn a record of the same size into
+    // history.
     let bytes = record_bytes(put);
     let growth = Amounts {
         live_bytes: bytes,
@@ -85,6 +87,7 @@ pub(crate) fn estimated_growth(
 }
 
 impl<'a> Put<'a> {
+    /// Combines a put with the `old` state of its key. A put that keeps the value is as large as the old record.
     pub(crate) fn new(put: &'a PutRequest, old: KeyState) -> Self {
         let bytes = if put.ignore_value {
             old.live
@@ -106,7 +109,8 @@ impl<'a> Put<'a> {
         !self.is_new() && self.old.old_versions <= OLD_VERSIONS_MAX
     }
 
-    /// Returns what the put adds to the usage of its prefix. Growth within the error of the size estimate does not count.
+    /// Returns what the put adds to the usage of its prefix; the record that it replaces becomes history. Growth within
+    /// the error of the size estimate does not count.
     pub(crate) fn growth(&self) -> Amounts {
         let added_bytes = self.bytes - self.old.live;
         Amounts {
@@ -134,7 +138,8 @@ impl<'a> Put<'a> {
         if exceeded != Resource::HistoryBytes {
             return Some(exceeded);
         }
-        // The history has room for one deletion of all keys, and for creating them again.
+        // A new key adds no history itself. It passes until the history exceeds its limit by the limit of live bytes,
+        // so that all keys can be deleted once and created again.
         if self.is_new() && used.history_bytes <= limits.history_bytes + limits.live_bytes {
             return None;
         }
@@ -176,7 +181,8 @@ impl<'a> Put<'a> {
             return Some(Resource::LiveBytes);
         }
 
-        // A value above the limit can still be replaced once after each compaction.
+        // At most half of the limit is charged, so that even a value above the limit can be replaced once after each
+        // compaction.
         let replaced_bytes = growth.history_bytes.min(limits.history_bytes / 2);
         exceeds(limits.history_bytes, used.history_bytes, replaced_bytes)
             .then_some(Resource::HistoryBytes)
@@ -229,7 +235,8 @@ impl KeyRates {
 }
 
 impl Rate {
-    /// Returns the bucket after a write, if it has enough for that.
+    /// Returns the bucket after a write of `bytes`, or `None` if it has too few tokens. Each write moves the time at
+    /// which the bucket is full again, and that may be at most `BURST_US` ahead.
     fn after(self, now_ms: u64, bytes: i64, bytes_per_second: u64) -> Option<Self> {
         let now_us = now_ms * 1_000;
         let full_us = self.0.max(now_us) + bytes.unsigned_abs() * 1_000_000 / bytes_per_second;

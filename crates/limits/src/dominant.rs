@@ -98,7 +98,8 @@ fn is_shared_by_all(node: &Node, root: &Node, stores: Stores<'_>) -> bool {
     if depth == 0 || node.name == KUBERNETES_PREFIX {
         return true;
     }
-    // Kubernetes keeps its compaction key outside its prefix, which may also be another one than the default.
+    // The compaction key shows that Kubernetes uses this store. Its prefix may be another one than the default, so any
+    // top-level prefix may be it. The compaction key itself lies outside that prefix.
     let keys_outside = root.sizes.keys - node.sizes.keys;
     let has_all_keys = keys_outside <= i64::from(is_kubernetes);
     let may_be_kubernetes_prefix = is_kubernetes && depth == 1;

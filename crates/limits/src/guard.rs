@@ -75,8 +75,12 @@ impl Guard {
         }
     }
 
-    /// Refuses a request if the database is near its quota, and either branch has a put to a dominant prefix. Otherwise returns
-    /// the ticket that counts its puts as pending. `wake` asks for a call of [`Self::maintain`].
+    /// Refuses a request if the database is near its quota, and either branch has a put to a dominant prefix, which is
+    /// one with more than a third of the database. Otherwise returns the ticket that counts its puts as pending.
+    ///
+    /// Renewals of Kubernetes leases always pass, and updates that grow little pass up to `UPDATE_PERCENT`. Before the
+    /// first scan for dominant prefixes, a request that `may_wait` is `Undecided`, and any other passes. `wake` asks
+    /// for a call of [`Self::maintain`], which scans.
     pub(crate) fn admit(
         &self,
         stores: Stores<'_>,
@@ -125,7 +129,8 @@ impl Guard {
         Ok(ticket)
     }
 
-    /// Returns the last scan, and asks for a new one if it is outdated. Writes wait only for the first one.
+    /// Returns the last scan, and asks for a new one through `wake` if it is missing or outdated. An outdated scan is
+    /// still used. Without any, returns `Undecided` if the write `may_wait`, and otherwise `None`.
     fn request_scan(
         &self,
         stores: Stores<'_>,
@@ -159,6 +164,7 @@ impl Guard {
         }
         let old = self.scan.lock().clone();
         let revision = stores.handles.reader.current_revision();
+        // The last scan is kept if the size has changed little, and it is either recent or no write has followed it.
         if let Some(old) = &old
             && old.is_current(stores)
             && (old.revision == revision || time_ms < old.time_ms + RESCAN_MS)
@@ -234,6 +240,8 @@ impl Guard {
 }
 
 impl Scan {
+    /// Returns true if no compaction or snapshot has changed the index since the scan, and the size in use has changed
+    /// little.
     fn is_current(&self, stores: Stores<'_>) -> bool {
         let step_bytes = stores.quota_bytes().unwrap_or(0) / RESCAN_DIVISOR;
         self.index_state == stores.index_state()

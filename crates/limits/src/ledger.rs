@@ -63,7 +63,10 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    /// Creates a ledger by walking the key index under the prefixes of the rules. The `known` children get their own accounts
+    /// Creates a ledger by walking the key index under the prefixes of the rules, and then counts the revisions written
+    /// meanwhile.
+    ///
+    /// A child is one of the prefixes that a rule with a `*` matches. The `known` children get their own accounts
     /// first, so that they keep them if there are too many children.
     pub(crate) fn walk(rules: Rules, known: &[Vec<u8>], stores: Stores<'_>) -> Self {
         let reader = &stores.handles.reader;
@@ -79,6 +82,7 @@ impl Ledger {
             ..Self::default()
         };
         for child in known {
+            // Opens the child's account.
             ledger.account_index(child);
         }
         for head in rules.heads() {
@@ -98,8 +102,8 @@ impl Ledger {
         ledger
     }
 
-    /// Takes over the pending writes and the rates from the ledger that this one replaces. The last refusal is kept only if its
-    /// rule is unchanged.
+    /// Takes over the pending writes and the rates from the ledger that this one replaces. Accounts are matched by
+    /// their child's prefix, or else by their rule's pattern. The last refusal is kept only if its rule is unchanged.
     pub(crate) fn inherit(&mut self, old: &Self) {
         let patterns = self.rules.all().iter().map(Rule::pattern);
         let index_by_pattern = BTreeMap::from_iter(patterns.zip(0..));
@@ -163,7 +167,8 @@ impl Ledger {
         Some(index)
     }
 
-    /// Counts the next few revisions that the store has published. Returns true if there are no further ones.
+    /// Counts the next few revisions that the store has published into the usage of their prefixes. Returns true if
+    /// there are no further ones.
     pub(crate) fn catch_up(&mut self, reader: &Reader) -> bool {
         let log = reader.event_log();
         let first = self.revision + 1;
@@ -171,6 +176,7 @@ impl Ledger {
         if last < first || self.accounts.is_empty() {
             return true;
         }
+        // `self.events` is an empty buffer that is reused from call to call.
         let mut revisions = std::mem::take(&mut self.events);
         log.read(
             first,
@@ -211,7 +217,9 @@ impl Ledger {
         self.revision == last
     }
 
-    /// Adds a put to a ticket, or returns the index of the account that refuses it.
+    /// Checks a put against the limits of its prefix, counting the writes that are admitted but not applied yet. Adds
+    /// its growth to `ticket`, or returns the index of the account that refuses it. A put without an enforced rule
+    /// passes uncounted.
     pub(crate) fn admit(
         &mut self,
         put: &PutRequest,
@@ -227,7 +235,8 @@ impl Ledger {
         if rule.only_warns {
             return Ok(());
         }
-        // A write leaves the pending ones only after its events are published. So in this order none is missed.
+        // The pending writes are read before the new events are counted. A write stops being pending only after its
+        // events are published, so in this order it may be counted twice, but is never missed.
         let pending = self.accounts[index].activity.pending.get();
         while !self.catch_up(reader) {}
         let account = &mut self.accounts[index];
@@ -242,7 +251,8 @@ impl Ledger {
         let next_revision = Revision::new(self.revision + 1, 0);
         let put = Put::new(put, reader.key_state(&put.key, next_revision));
         let keeps_rates = || {
-            // A put in a branch that will probably not run is not charged.
+            // Called for a small put beyond the history limit, which may still pass at a low rate. A put in a branch
+            // that will probably not run passes without being charged.
             let is_likely = (ctx.is_likely)();
             !is_likely || put.take_from(ctx.now_ms, &mut activity.rate, ctx.key_rates)
         };

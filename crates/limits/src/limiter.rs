@@ -59,7 +59,8 @@ impl Limiter {
         self.guard.mode == GuardMode::Enforce || self.has_rules.load(Ordering::Relaxed)
     }
 
-    /// Admits or refuses a write. A transaction must pass with each of its branches.
+    /// Admits or refuses a write: first by the quota guard, then by the rules. A transaction must pass with each of its
+    /// branches. The returned ticket counts the write as pending until it is dropped.
     ///
     /// A caller for whom `is_permitted` returns false is admitted, so that it learns nothing about the limits. Its write fails when
     /// it is applied.
@@ -105,10 +106,12 @@ impl Limiter {
         self.has_rules.store(has_rules, Ordering::Relaxed);
     }
 
-    /// Brings the counts and the guard up to date. It may walk the index. Call it often while the store changes.
+    /// Brings the counts and the guard up to date, and returns the notices for the log. Call it often while the store
+    /// changes.
     pub fn maintain(&self, now_ms: u64, stores: Stores<'_>) -> Vec<Notice> {
         let mut notices = self.guard.maintain(now_ms, stores);
         while !self.state.lock().ledger.catch_up(&stores.handles.reader) {}
+        // After a compaction, a snapshot or skipped events, the usage is counted anew by setting the same rules again.
         if self.state.lock().ledger.needs_walk(stores) {
             let rules = self.state.lock().ledger.rules.clone();
             self.set_rules(stores, rules);

@@ -41,7 +41,8 @@ pub struct RuleFigures {
 }
 
 impl Ledger {
-    /// Returns the prefixes that overlap a prefix, the fullest first. The shared account of a rule is left out while it is empty.
+    /// Returns the report rows of up to `ROWS_MAX` prefixes that overlap `prefix`: those at a limit first, then the
+    /// fullest. Accounts of a rule with a `*` are left out while they are empty.
     pub(crate) fn rows(&self, now_ms: u64, prefix: &[u8]) -> Vec<Limited> {
         let is_listed = |account: &&Account| {
             let rule = self.rule_of(account);
@@ -62,7 +63,8 @@ impl Ledger {
             .collect()
     }
 
-    /// Adds the figures of its rules by their names.
+    /// Adds the metrics of each rule to `by_rule`, under its name: its limits, the highest usage among its prefixes,
+    /// and how many of them are at a limit.
     pub(crate) fn add_figures(&self, now_ms: u64, by_rule: &mut BTreeMap<String, RuleFigures>) {
         for rule in self.rules.all() {
             by_rule.entry(rule.name.clone()).or_default().is_enforced = !rule.only_warns;

@@ -102,7 +102,8 @@ impl Rule {
         Ok(())
     }
 
-    /// Returns the length of the prefix of a key that it matches. A `*` ends at the first byte of the text after it.
+    /// Returns the length of the key's prefix that this rule matches, or `None` if it does not match. A `*` extends up
+    /// to the first occurrence of the byte that follows it in the rule.
     fn matched(&self, key: &[u8]) -> Option<usize> {
         let mut rest = key.strip_prefix(&self.head[..])?;
         for tail in &self.tails {

@@ -32,7 +32,8 @@ impl Rules {
             .collect()
     }
 
-    /// Returns a warning if release 0.1.2 chose another rule for a key: the one with the most literal text.
+    /// Returns a warning if release 0.1.2 chose another rule for a key than `find` does now. That release chose the
+    /// rule with the most literal text.
     fn change_for(&self, key: &[u8]) -> Option<String> {
         let old_rank = |rule: &&Rule| {
             let wildcards = rule.tails.len();

@@ -52,6 +52,7 @@ impl Accounts {
                 accounts.add(table, key, value)?;
             }
         }
+        // An auth revision begins at 1, even if the snapshot has no row for it.
         accounts.state.revision = accounts.state.revision.max(1);
         Ok(accounts)
     }
@@ -92,7 +93,8 @@ impl Accounts {
         Ok(())
     }
 
-    /// Returns the requests that turn these accounts into those of `source`. All revocations come before the first grant.
+    /// Returns the requests that turn these accounts into those of `source`. All revocations come before the first
+    /// grant, so that old and new permissions are never combined.
     pub(crate) fn changes_to(mut self, source: &Self) -> Vec<Request> {
         // No request changes the option `no_password`, so such a user is deleted and added again.
         let must_delete = |name: &String, user: &mut User| match source.users.get(name) {

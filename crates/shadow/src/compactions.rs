@@ -32,7 +32,8 @@ impl Compactions {
         Some(self.asked)
     }
 
-    /// Handles the result of the last read. Returns the next revision to read, or `None` if the search is over.
+    /// Handles the result of the last read of the bisection: `is_compacted` is true if the source has compacted that
+    /// revision. Returns the next revision to read, or `None` if the search is over.
     pub(crate) fn handle_reply(&mut self, now_ms: u64, is_compacted: bool) -> Option<i64> {
         if is_compacted {
             self.low = self.asked.saturating_add(1);

@@ -101,7 +101,8 @@ impl Comparison {
             return None;
         }
         self.step = Step::Hashing(source_hash);
-        // For its compact revision the copy would respond with the hash from that compaction, too.
+        // A hash at exactly the compact revision would be the one stored by that compaction, which can differ for the
+        // same data. So the current revision is requested instead.
         if source_hash.hash_revision > copy.compact_revision() {
             Some(source_hash.hash_revision)
         } else {
@@ -115,7 +116,8 @@ impl Comparison {
         let Step::Hashing(source_hash) = self.step else {
             return None;
         };
-        // A compaction at revision 1 removes nothing, and no read shows it.
+        // A compaction at revision 1 removes nothing, and the copy cannot detect it on the source. So it counts as
+        // none.
         let revisions = |hash: &HashKv| (hash.hash_revision, hash.compact_revision.max(1));
         let comparable = copy_hash.filter(|hash| revisions(hash) == revisions(&source_hash));
         let Some(copy_hash) = comparable else {
@@ -128,6 +130,7 @@ impl Comparison {
             self.pace.finish(now_ms, self.interval_ms);
             return Some(Outcome::Equal(source_hash.hash_revision));
         }
+        // The hashes differ. That counts only the second time in a row, so another comparison is scheduled.
         self.abort(now_ms);
         let earlier = self.differed.replace(source_hash)?;
         // A source that reports two hashes for the same revisions is still compacting.

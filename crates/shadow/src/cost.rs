@@ -9,6 +9,7 @@ const USUAL_QUOTAS: [i64; 2] = [2 << 30, 8 << 30];
 const GROWTH_BYTES_MIN: i64 = 256 << 10;
 
 /// Returns the size in use at which a snapshot of the source is abandoned: half-way from its present size to its quota.
+/// The source's database grows while it sends a snapshot, and must not reach its quota because of that.
 #[must_use]
 pub fn snapshot_size_limit(used_bytes: i64, quota_bytes: Option<i64>) -> i64 {
     let quota_bytes = match quota_bytes {
@@ -21,10 +22,12 @@ pub fn snapshot_size_limit(used_bytes: i64, quota_bytes: Option<i64>) -> i64 {
     half_way.max(used_bytes.saturating_add(GROWTH_BYTES_MIN))
 }
 
-/// Returns true if a snapshot costs the source less than the replay of `gap` revisions. It now has `source_bytes` in use.
+/// Returns true if a snapshot costs the source less than a watch that replays `gap` revisions. It now has
+/// `source_bytes` in use.
 ///
-/// For each 1,000 revisions that etcd sends, it decodes all later ones, and blocks writes meanwhile. A snapshot leaves a gap too, so
-/// it helps only if that was smaller last time.
+/// A replay is costly beyond `gap_max` revisions, or if the source has grown much: for each 1,000 revisions that etcd
+/// sends, it decodes all later ones, and blocks writes meanwhile. The source also writes while a snapshot is copied, so
+/// a snapshot helps only if the last one left a smaller gap than this.
 ///
 /// Source: etcd v3.7.1 `server/storage/mvcc/watchable_store.go` `syncWatchers`.
 pub(crate) fn is_snapshot_cheaper(

@@ -156,8 +156,9 @@ impl Follower {
         }
     }
 
-    /// Takes an event, and returns the work that follows from it. `copy` reads the member's keys. The driver must publish the
-    /// [`Progress`] before it does the work, and pass an [`Event::Tick`] several times a second.
+    /// Handles an event, starts all work that is due, and returns the actions for the driver. `copy` reads the member's
+    /// keys. The driver must publish the [`Progress`] before it performs the actions, and pass an [`Event::Tick`]
+    /// several times a second.
     pub fn handle(&mut self, now: Now, event: Event, copy: &Reader) -> Vec<Action> {
         if self.link.phase == Phase::Ended {
             return Vec::new();
@@ -165,6 +166,7 @@ impl Follower {
         self.now = now;
         match event {
             Event::Tick => {}
+            // A linearizable read waits for the next poll of the source's revision, so that is sent at once.
             Event::Read => self.polls.hurry(),
             Event::Promote { is_forced } => self.begin_promotion(is_forced),
             Event::CancelPromotion => self.promotion = None,
@@ -183,6 +185,7 @@ impl Follower {
         self.advance_writes(copy);
         self.advance_link(copy);
         self.advance_promotion(copy);
+        // The recurring calls need a connection on which the source has proven to have the copy's history.
         if self.link.is_verified() {
             self.advance_maintenance(copy);
         }
@@ -240,7 +243,7 @@ impl Follower {
             Reply::Status(status) => self.handle_status(*status),
             Reply::IsCompacted(is_compacted) => self.handle_compacted(is_compacted),
             Reply::Lease(id, ttl_s) => {
-                // No request changes the TTL of a lease with keys.
+                // No request can change the TTL of a lease with keys, so a copy with another TTL needs a new snapshot.
                 if !self.leases.handle_ttl(id, ttl_s, self.options.min_ttl_s) {
                     self.fall_behind(format!("lease {id:x} has a different TTL on the source"));
                 }

@@ -87,8 +87,9 @@ impl Leases {
         self.held.contains_key(&id) || self.known.contains_key(&id)
     }
 
-    /// Returns the next lease whose TTL is requested from the source: first doubted ones, then those that puts need, then listed
-    /// ones. Returns `None` if there is none, or too many requests are open.
+    /// Returns the next lease whose TTL is requested from the source: first those whose TTL is compared again
+    /// (`doubted`), then those that puts need, then those that only the source lists. Returns `None` if there is none,
+    /// or too many requests are open.
     pub(crate) fn next_question(&mut self) -> Option<i64> {
         while self.asked.len() < ASKED_MAX {
             let id = match self.doubted.pop() {
@@ -111,6 +112,9 @@ impl Leases {
 
     /// Handles the TTL that the source has for a lease, which is not positive if the lease has ended there. Returns false if the
     /// copy has the lease with another TTL. TTLs below `min_ttl_s` count as equal, because the copy raises them to that.
+    ///
+    /// A lease that the copy lacks can now be granted. That holds even if it has ended, because queued puts may still
+    /// need it.
     pub(crate) fn handle_ttl(&mut self, id: i64, ttl_s: i64, min_ttl_s: i64) -> bool {
         self.wanted.remove(&id);
         let was_asked = self.asked.remove(&id);
@@ -136,7 +140,8 @@ impl Leases {
         self.listed = missing.collect();
     }
 
-    /// Forgets the questions, whose connection has ended.
+    /// Forgets all open and planned requests to the source, because their connection has ended. Keeps the leases that
+    /// the copy has or can grant.
     pub(crate) fn abort(&mut self) {
         let held = std::mem::take(&mut self.held);
         let known = std::mem::take(&mut self.known);

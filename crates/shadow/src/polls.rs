@@ -30,7 +30,8 @@ pub(crate) struct Polls {
 }
 
 impl Polls {
-    /// Returns true if a poll is sent now. The source is known to have reached `revision`.
+    /// Starts a poll and returns true, if one is due and none is running. The source is known to have reached
+    /// `revision`.
     pub(crate) fn begin(&mut self, now: Now, revision: i64) -> bool {
         if self.running.is_some() || now.ms < self.due_ms {
             return false;
@@ -53,14 +54,15 @@ impl Polls {
         self.running
     }
 
-    /// Takes the response.
+    /// Ends the running poll with the source's `revision`. It then waits until the copy has reached that. If too many
+    /// wait, it replaces the newest one.
     pub(crate) fn finish(&mut self, revision: i64) {
         self.awaited.truncate(AWAITED_MAX - 1);
         self.awaited
             .extend(self.running.take().map(|poll| Poll { revision, ..poll }));
     }
 
-    /// Takes the revision of the copy. Returns true if it has reached another poll.
+    /// Records that the copy is at `revision`. Returns true if it has thereby reached the revision of another poll.
     pub(crate) fn reach(&mut self, revision: i64) -> bool {
         let before = self.reached.number;
         while let Some(poll) = self.awaited.pop_front_if(|poll| poll.revision <= revision) {

@@ -57,8 +57,8 @@ impl Origin {
         })
     }
 
-    /// Checks that the source can have advanced from this position to `later`: each new revision needs a log entry. Returns the
-    /// reason otherwise.
+    /// Checks that the source can have advanced from this position to `later`: each new revision needs a log entry. A
+    /// restore begins a new log, which is too short for that. Returns the reason otherwise.
     pub(crate) fn check_leads_to(self, later: Self) -> Result<(), String> {
         let new_revisions = later.revision.abs_diff(self.revision);
         let entries_min = new_revisions.saturating_sub(STATUS_SKEW_MAX);
@@ -90,10 +90,12 @@ fn first_key(copy: &Reader, request: &RangeRequest) -> Result<Option<KeyValue>, 
     Ok(record.map(KeyValue::decode).transpose()?)
 }
 
-/// Finds out whether a snapshot may replace the copy, which must not change meanwhile. `origin` is that of the copy.
+/// Finds out whether a snapshot continues the history of the copy, and so may replace it. The copy must not change
+/// meanwhile. `origin` is the newest known position of the source. The table of this module lists the checks.
 ///
 /// # Errors
-/// [`Error::Early`]; one of the two cannot be read.
+/// [`Error::Early`] if the snapshot is older than the copy, or its unfinished compaction covers the copy's revision.
+/// Other errors if one of the two cannot be read.
 pub fn judge(image: &ImageReader, origin: Origin, copy: &Reader) -> Result<Verdict, Error> {
     let position = Origin::of(image)?;
     let copy_revision = copy.current_revision();
@@ -132,7 +134,8 @@ pub fn judge(image: &ImageReader, origin: Origin, copy: &Reader) -> Result<Verdi
     }
 }
 
-/// Returns false if a row of a snapshot that is compacted at `compacted` contradicts the copy.
+/// Returns false if a row of a snapshot that is compacted at `compacted` contradicts the copy. Keys that were created
+/// after the copy's revision cannot.
 fn agrees(kv: &KeyValue, compacted: i64, copy: &Reader) -> Result<bool, Error> {
     let copy_revision = copy.current_revision();
     if kv.key.is_empty() || kv.create_revision > copy_revision {
@@ -146,6 +149,7 @@ fn agrees(kv: &KeyValue, compacted: i64, copy: &Reader) -> Result<bool, Error> {
         // A row that has outlasted a compaction was current at each revision up to that.
         compacted.min(copy_revision)
     } else {
+        // The row is uncompacted history that the copy has too. `judge` checks that part only by the copy's newest key.
         return Ok(true);
     };
     let request = RangeRequest {

@@ -85,6 +85,8 @@ impl Queue {
     ) -> Result<(), Break> {
         for event in message.events {
             let (_, kv) = decode(&event).ok_or(Break::Malformed)?;
+            // A revision is complete when the first event of a later one arrives, or a response ends that is no
+            // fragment.
             if kv.mod_revision > self.partial.main {
                 self.finish_revision();
             }

@@ -66,7 +66,8 @@ impl Record {
         self.copy_gap.is_none() && now.unix_ms.abs_diff(self.copied_unix_ms) < FRESH_MS
     }
 
-    /// Takes in that the copy was filled from a snapshot.
+    /// Records that the copy was filled from a snapshot at `unix_ms`. `origin` is the snapshot's position in the
+    /// source's history, and `auth` its auth state. Resets what was known about the previous copy.
     pub fn note_copy(&mut self, origin: Origin, auth: AuthState, unix_ms: u64) {
         self.lacks_passwords = false;
         self.source_bytes = 0;

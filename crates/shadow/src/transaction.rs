@@ -64,7 +64,8 @@ impl Revision {
             request: Some(request),
         };
         let success = Vec::from_iter(builder.operations.into_iter().map(wrap));
-        // With the same read in both branches, a copy that is behind is not taken for one that differs.
+        // The failure branch has the same read, which fails on a copy that is behind. Otherwise such a copy would only
+        // fail the compare, and be taken for one with other data.
         let failure = Vec::from_iter(success.first().cloned());
         pb::TxnRequest {
             compare,
@@ -111,8 +112,8 @@ impl Builder<'_> {
         }));
     }
 
-    /// Adds the deletion of ascending keys. Many keys become one range if no other key lies between them; otherwise each half is
-    /// tried again.
+    /// Adds the deletion of ascending keys. If deletions are joined, many keys become one range, provided that no other
+    /// key of the copy or of an earlier put lies between them; otherwise each half is tried again.
     fn delete(&mut self, keys: &[Bytes]) {
         let delete = |key: &Bytes, range_end| {
             Operation::RequestDeleteRange(pb::DeleteRangeRequest {

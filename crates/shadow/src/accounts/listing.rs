@@ -40,7 +40,8 @@ impl Accounts {
     /// Combines a listing, which has no passwords, with the passwords of these earlier accounts. `has_passwords` is true if those
     /// were all current. Returns the new accounts, and true if their passwords are proven to be current still.
     ///
-    /// New users are left out. Without that proof, so are new grants, because an outdated password must not gain rights.
+    /// New users are left out, because their passwords are unknown. Without that proof, so are new grants, because an
+    /// outdated password must not gain rights.
     pub(crate) fn updated(self, listing: Listing, has_passwords: bool) -> (Self, bool) {
         let Listing {
             state,
@@ -48,7 +49,8 @@ impl Accounts {
             users,
             mut roles,
         } = listing;
-        // The get call does not show the stored permissions of this role, which have no effect.
+        // For the root role, the source lists full access instead of its stored permissions, which have no effect. So
+        // the earlier ones are kept.
         if let Some(permissions) = roles.get_mut(ROOT) {
             *permissions = self.roles.get(ROOT).cloned().unwrap_or_default();
         }
@@ -84,7 +86,7 @@ impl Accounts {
         (updated, is_complete)
     }
 
-    /// Removes all rights that the users have gained since `earlier`, which has each of them.
+    /// Removes all rights that the users have gained since `earlier`, which must contain each of these users.
     fn keep_grants_of(&mut self, earlier: &Self) {
         for (name, user) in &mut self.users {
             user.roles
@@ -108,6 +110,8 @@ impl Accounts {
 }
 
 /// Returns a lower bound for the number of auth revisions that the source needed to achieve the effect of these requests.
+///
+/// If the source's auth revision has risen by exactly this number, it has made no other change, such as a new password.
 fn least_changes(requests: &[Request]) -> u64 {
     let mut granted_ranges = BTreeSet::new();
     for request in requests {
@@ -122,6 +126,7 @@ fn least_changes(requests: &[Request]) -> u64 {
     let mut revocations_by_role = BTreeMap::<_, u64>::new();
     for request in requests {
         match request {
+            // Enabling authentication does not raise the revision, and grants are counted above.
             Request::AuthEnable(_) | Request::AuthRoleGrantPermission(_) => {}
             Request::AuthRoleRevokePermission(revoke) => {
                 // One grant is enough to change the type of a permission.
@@ -139,7 +144,7 @@ fn least_changes(requests: &[Request]) -> u64 {
             _ => count += 1,
         }
     }
-    // Two changes delete a role and add it again, which revokes any number of grants.
+    // At most two count per role: deleting the role and adding it again revokes any number of grants.
     for revocations in revocations_by_role.into_values() {
         count += revocations.min(2);
     }

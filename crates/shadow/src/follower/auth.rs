@@ -32,6 +32,7 @@ pub(super) struct Auth {
 }
 
 impl Auth {
+    /// Creates the state, and schedules the first round.
     pub(super) fn new(options: &Options, record: &Record, now: Now) -> Self {
         // A snapshot that was just installed has brought the accounts, so the first round can wait.
         let wait_ms = if record.is_fresh(now) {
@@ -100,7 +101,7 @@ impl Follower {
     }
 
     /// Handles the source's auth state, which begins a round. Lists the accounts if the state has changed or a snapshot has brought
-    /// passwords, and otherwise ends the round.
+    /// passwords. Otherwise ends the round, which counts as a success only if the copy lacks no passwords.
     pub(super) fn handle_auth(&mut self, state: AuthState) {
         let auth = &mut self.auth;
         let now_ms = self.now.ms;
@@ -115,7 +116,8 @@ impl Follower {
         }
     }
 
-    /// Compares the source's listing with the accounts of the copy, and queues the writes that make them equal.
+    /// Compares the source's listing with the accounts of the copy, and queues the writes that make them equal. A
+    /// listing has no passwords, so these come from the round's snapshot if there is one, and otherwise from the copy.
     pub(super) fn handle_listing(&mut self, listing: Listing, mut copy_accounts: Accounts) {
         let snapshot = self.auth.used.take();
         let state = listing.state;
@@ -124,7 +126,8 @@ impl Follower {
         copy_accounts.state.revision = self.record.auth.revision;
         let with_passwords = snapshot.unwrap_or_else(|| copy_accounts.clone());
         let (target, is_complete) = with_passwords.updated(listing, had_passwords);
-        // The record is stored before the writes, which a crash may interrupt.
+        // Missing passwords are recorded now, because the record is stored before the writes, which a crash may
+        // interrupt.
         self.record.lacks_passwords |= !is_complete;
         let changes = copy_accounts.changes_to(&target);
         let sets_password = |request: &Request| {
@@ -140,6 +143,7 @@ impl Follower {
         }
         self.auth.changes = Some(changes);
         self.auth.target = Some((state, is_complete));
+        // Only a later round can confirm that the accounts are equal. A promotion waits for that, so it gets no pause.
         let pause_ms = if self.promotion.is_some() {
             0
         } else {

@@ -108,7 +108,9 @@ impl Link {
 }
 
 impl Follower {
-    /// Takes the next step of the connection that is due: a probe, a watch, giving up a silent watch, or a new snapshot.
+    /// Takes the next step of the connection that is due: a probe, a watch, giving up a silent watch, or a new
+    /// snapshot. Before that, if the copy has reached the revision of another poll, records that it is current and
+    /// resets the backoffs.
     pub(super) fn advance_link(&mut self, copy: &Reader) {
         let has_caught_up = self.polls.reach(copy.current_revision());
         if has_caught_up {
@@ -149,6 +151,7 @@ impl Follower {
     }
 
     /// Asks the source for the copy's newest key at the copy's revision, to verify that both have the same history.
+    /// Also asks for a revision that the copy has compacted, which the source must not have any more.
     fn probe(&mut self, copy: &Reader) {
         let revision = copy.current_revision();
         // The key is cached, because the search reads the whole index, and the source may be down for days.
@@ -164,6 +167,7 @@ impl Follower {
         self.link.phase = Phase::Probing;
         let last_compacted = copy.compact_revision() - 1;
         self.call(Call::Probe {
+            // An empty copy has no newest key, so the smallest possible key is read instead.
             key: key.unwrap_or(Bytes::from_static(&[0])),
             revision,
             compacted: (last_compacted > 0).then_some(last_compacted),
@@ -185,6 +189,7 @@ impl Follower {
                 );
             }
             Found::Key(found) if found.as_ref() == self.link.newest_key() => {
+                // The first probe after a snapshot shows how far behind a snapshot leaves the copy.
                 if self.record.is_fresh(self.now) {
                     self.record.copy_gap = Some(self.gap());
                 }
@@ -237,8 +242,9 @@ impl Follower {
         });
     }
 
-    /// Records the revision of a linearizable read, and returns true, if it is from the source and not below the `known` revision.
-    /// Otherwise disconnects.
+    /// Records the revision of a linearizable read, and returns true, if it is from the source and not below the
+    /// `known` revision. Otherwise returns false: a response of another cluster ends the connection, and a lower
+    /// revision stops following for good.
     fn check_header(&mut self, header: ResponseHeader, known: i64) -> bool {
         let revision = header.revision;
         if !self.check_cluster(header) {
@@ -264,9 +270,12 @@ impl Follower {
         expected == found
     }
 
-    /// Handles the response to a poll of the source's revision.
+    /// Handles the response to a poll of the source's revision: records it, starts the timer for a silent watch if the
+    /// source has revisions that have not arrived, and checks that the source has not advanced during a planned
+    /// promotion.
     pub(super) fn handle_revision(&mut self, header: ResponseHeader) {
-        // An open watch falls behind too, when the link or this process stalls. It has had a whole poll to reach the known revision.
+        // Even an open watch can fall so far behind that a snapshot is cheaper, when the link or this process stalls.
+        // The gap is measured against the previous poll, so that the watch has had time to reach it.
         self.copy_if_cheaper(self.record.source_bytes);
         if let Some(poll) = self.polls.running()
             && self.check_header(header, poll.revision)
@@ -279,7 +288,8 @@ impl Follower {
         }
     }
 
-    /// Queues the events of a watch response. Closes the watch or the connection if the watch has ended or cannot continue.
+    /// Queues the events of a watch response, and requests the TTLs of the leases that they use. Closes the watch or
+    /// the connection if the watch has ended or cannot continue.
     pub(super) fn handle_watched(&mut self, message: WatchMessage) {
         if message.compact_revision != 0 {
             return self.fail(format!(
@@ -303,6 +313,7 @@ impl Follower {
         };
         match self.queue.push(message, request_lease) {
             Ok(()) => {
+                // Once the watch has caught up with the source, other costly reads may run.
                 if self.queue.received() >= self.link.replay_end {
                     self.scheduler.end(self.now.ms, CostlyRead::Replay);
                 }
@@ -357,7 +368,9 @@ impl Follower {
         self.link.copy_due_ms = Some(self.now.ms + pause_ms);
     }
 
-    /// Handles a downloaded snapshot of the data, with its relation to the copy, or the error of the download.
+    /// Handles a downloaded snapshot of the data, or the error of the download. If the snapshot continues the copy's
+    /// history, the follower ends so that the snapshot can replace the copy. If it has another history, following stops
+    /// for good.
     pub(super) fn handle_copy(&mut self, verdict: Result<Verdict, String>) {
         if self.link.phase != Phase::Behind {
             return;

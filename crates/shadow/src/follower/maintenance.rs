@@ -26,6 +26,7 @@ pub(super) struct Maintenance {
 }
 
 impl Maintenance {
+    /// Creates the schedules. The first comparison of hashes is due one interval after the last comparison or snapshot.
     pub(super) fn new(options: &Options, record: &Record, now: Now) -> Self {
         let interval_ms = options.compare_interval_ms.unwrap_or(u64::MAX);
         // A restart is no reason to compare again.
@@ -93,7 +94,9 @@ impl Follower {
         self.begin_comparison(copy);
     }
 
-    /// Asks the source for its hash if a comparison is due and the scheduler allows it. A new, small copy is compared at once.
+    /// Asks the source for its hash if a comparison is due and the scheduler allows it. A new, small copy is compared
+    /// at once. With `spares_leader`, a large source member that leads is hashed only for a promotion, because a hash
+    /// blocks its writes.
     fn begin_comparison(&mut self, copy: &Reader) {
         if self.options.spares_leader
             && self.promotion.is_none()
@@ -106,6 +109,7 @@ impl Follower {
         let is_first =
             self.record.compared.unix_ms == 0 && self.options.compare_interval_ms.is_some();
         if is_first && self.source.status.db_size_in_use <= QUICK_HASH_BYTES {
+            // Makes the comparison due now, unless one has already begun.
             comparison.pace.demand_since(0);
         }
         let has_caught_up_once = self.polls.reached.number > 0;
@@ -140,7 +144,9 @@ impl Follower {
         }
     }
 
-    /// Records a status, and returns true, if it is from a supported source with the history of the copy. Otherwise disconnects.
+    /// Records a status, and returns true, if it is from a supported source with the history of the copy. Otherwise
+    /// disconnects, and stops following for good if the source's Raft log is too short for its revision, which shows a
+    /// restore.
     pub(super) fn check_status(&mut self, status: &StatusResponse) -> bool {
         let header = status.header.unwrap_or_default();
         if !self.check_cluster(header) {
@@ -159,6 +165,7 @@ impl Follower {
             self.halt(reason);
             return false;
         }
+        // The next status is checked against this newer position.
         if header.revision > self.record.origin.revision {
             self.record.origin = Origin {
                 revision: header.revision,
@@ -186,6 +193,7 @@ impl Follower {
         self.leases.handle_list(ids);
     }
 
+    /// Ends the costly read of a snapshot, and passes its result to the job that requested it.
     pub(super) fn handle_download(&mut self, purpose: Purpose, result: Result<Download, String>) {
         self.scheduler.abort(self.now.ms);
         match (purpose, result) {

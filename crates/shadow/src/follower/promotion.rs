@@ -81,13 +81,14 @@ impl Follower {
     }
 
     /// Ends the shadow once a planned promotion is proven, or once a forced one has no write in progress. Only a forced one needs
-    /// a bump of the revision.
+    /// a bump of the revision, because the source may have had later revisions than the copy.
     pub(super) fn advance_promotion(&mut self, copy: &Reader) {
         if self.link.phase == Phase::Ended {
             return;
         }
         let needs_bump = match self.promotion {
-            // A write that may still take effect fails after the bump, which compacts the revision that it reads.
+            // An earlier write with an unknown result need not be awaited. It fails after the bump, which compacts the
+            // revision that it reads.
             Some(Promoting::Forced) if !matches!(self.local, Local::Writing { .. }) => true,
             Some(Promoting::Planned(mut planned)) => {
                 let is_proven = self.prove(&mut planned);
@@ -113,6 +114,7 @@ impl Follower {
         planned.step = match planned.step {
             Step::Reaching if reached >= planned.first_poll => Step::Resting(now_ms),
             Step::Resting(since_ms) if now_ms >= since_ms + REST_MS => {
+                // The TTL of every lease is compared with the source again.
                 self.leases.doubt_all();
                 Step::Comparing(now_ms)
             }

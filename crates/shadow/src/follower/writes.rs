@@ -36,7 +36,8 @@ pub(super) enum Local {
 }
 
 impl Follower {
-    /// Settles the copy or starts its next write, unless the follower has stopped or a forced promotion waits.
+    /// Starts the next write to the copy, unless the follower has stopped or a forced promotion waits. After the start
+    /// or a failed write, the copy must first settle: the driver waits until no earlier write can take effect any more.
     pub(super) fn advance_writes(&mut self, copy: &Reader) {
         let has_stopped = matches!(self.link.phase, Phase::Halted | Phase::Ended);
         if has_stopped || matches!(self.promotion, Some(Promoting::Forced)) {
@@ -59,6 +60,8 @@ impl Follower {
             return self.write(without_revisions(requests).collect());
         }
         let ended = self.leases.take_ended();
+        // A lease that has ended on the source is revoked only if it has no keys in the copy, which the driver finds
+        // out.
         if !ended.is_empty() {
             self.local = Local::Inspecting;
             return self.actions.push(Action::FindUnused(ended));
@@ -110,7 +113,8 @@ impl Follower {
         let mut batch = Vec::new();
         let mut bytes = 0;
         while let Some(next) = self.queue.front() {
-            // A revision that reads the copy must be the first, because the copy lacks the earlier ones of its batch.
+            // Building the transaction of a large revision reads the copy, which must have all earlier revisions by
+            // then. So such a revision must be the first of its batch.
             let fits =
                 batch.is_empty() || (!next.needs_copy() && bytes + next.bytes <= BATCH_BYTES);
             if !fits || !self.leases.want_all(&next.leases) {
@@ -130,7 +134,8 @@ impl Follower {
         self.actions.push(Action::Write(requests));
     }
 
-    /// Handles the results of a batch. Halts if a transaction has led to another revision than on the source.
+    /// Handles the results of a batch. Halts if a transaction has led to another revision than on the source. After a
+    /// failed write, disconnects, and lets the copy settle before it tries again.
     pub(super) fn handle_written(&mut self, results: Vec<Result<i64, String>>) {
         let Local::Writing { revisions } = std::mem::replace(&mut self.local, Local::Idle) else {
             return;

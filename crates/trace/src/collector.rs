@@ -133,7 +133,7 @@ impl Collector {
         drop(sender);
 
         let mut responses = channel.call(otlp::EXPORT_PATH, &[], requests).await?;
-        // The call's status follows its response.
+        // The stream is read to its end, because the call's gRPC status follows its response.
         let mut encoded = Bytes::new();
         while let Some(message) = responses.message().await? {
             encoded = message;

@@ -31,6 +31,7 @@ impl Parent {
         let flags = next(2)?;
         let span_id = u64::try_from(span_id).ok()?;
         let flags = u8::try_from(flags).ok()?;
+        // Version 0 allows no further parts and no unknown flags. Version 0xff is invalid.
         let is_valid = match version {
             0 => parts.next().is_none() && flags <= SAMPLED | RANDOM,
             version => version < 0xff,

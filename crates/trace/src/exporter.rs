@@ -111,6 +111,7 @@ impl BatchSender {
             () = self.send_until_stopped() => {}
             () = flush_timeout => {}
         }
+        // The spans that are still queued are lost. The last report is logged however recent the previous one is.
         self.unconfirmed += self.queue.len() as u64;
         self.drops_logged_at = None;
         self.log_drops();
@@ -138,7 +139,7 @@ impl BatchSender {
     }
 
     /// Sends a batch, and retries with growing pauses after a retryable failure. After the stop there is only one more
-    /// attempt.
+    /// attempt. Leaves the number of spans that the collector has not accepted in `unconfirmed`.
     async fn send(&mut self, batch: Vec<Finished>) {
         self.unconfirmed = batch.len() as u64;
         let body = Bytes::from(self.request(batch).encode_to_vec());

@@ -96,6 +96,8 @@ impl Span {
         Self::new(Some(queue), scope, name, message)
     }
 
+    /// Starts a span with a new random id. `message` has its trace, parent and start time. Without a `queue` it is not
+    /// exported.
     fn new(
         queue: Option<Arc<Queue>>,
         scope: &'static str,
@@ -113,6 +115,7 @@ impl Span {
         }
     }
 
+    /// Sets an attribute, and replaces an earlier one with the same key.
     fn set(&mut self, key: &str, value: Value) {
         let attributes = &mut self.message.attributes;
         let new = KeyValue::new(key, value);

@@ -117,8 +117,11 @@ pub fn open(disk: &Arc<dyn Disk>, options: &Options, restore: Restore) -> Result
     open_with_lock(disk, options, restore, None, false)
 }
 
-/// Does the same as [`open`] with the lock of the directory, if the caller holds that already. `may_shrink` allows it to
-/// return the unused space of the database to a full disk.
+/// Opens the log and the database as `open` does, creates what is missing, checks that they belong together, and
+/// restores the state. Then forces a new cluster if `options.alone` is set.
+///
+/// `lock` is the lock of the directory if the caller already holds it. With `may_shrink`, an oversized database on a
+/// nearly full disk is shrunk first.
 pub(crate) fn open_with_lock(
     disk: &Arc<dyn Disk>,
     options: &Options,
@@ -145,6 +148,7 @@ pub(crate) fn open_with_lock(
     // Files that a killed start left behind may not be a log yet.
     let has_log = Wal::exists(disk.as_ref(), &wal_dir).map_err(Error::Wal)?;
     let backend_path = snap_dir.join(BACKEND_FILE);
+    // A forced start creates an empty log for a database that has lost its own. Any other start fails in that case.
     let has_log = has_log || adopt_database(disk, &backend_path, &wal_dir, options)?;
     let (mut wal, mut recovered) = if has_log {
         open_wal(disk, &wal_dir, &backend_path, options)?
@@ -166,6 +170,7 @@ pub(crate) fn open_with_lock(
     if has_log && !is_one_lineage(stored_lineage, Some(&backend), &recovered) {
         return Err(Error::LogOfOtherHistory(wal_dir));
     }
+    // A log that ends before the database is advanced to it where that is safe. Otherwise the next check rejects it.
     continue_short_log(&backend, &mut wal, &mut recovered, options.alone)?;
     let mut log = check_log_matches_backend(&backend, recovered)?;
     if may_shrink {

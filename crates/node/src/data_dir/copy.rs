@@ -74,6 +74,10 @@ pub(super) enum WalUse {
 impl DataDir {
     /// Reads the database and the WAL, and returns `facts` completed with their kind of content, their lineage and
     /// members, any evidence of lost data, and whether the disk has room for a second database. Changes no file.
+    ///
+    /// There are two shortcuts: an empty database without a WAL counts as no content, and an optional WAL is left
+    /// unread if the other files describe the member. A WAL is `Content::Unused` if no client has written to it, and it
+    /// has no entries or has never had a leader.
     pub(super) fn read_copy(&self, facts: Facts, wal: WalUse) -> Facts {
         // Opening may repair a file, which must not reach the disk.
         let view: Arc<dyn Disk> = Arc::new(CopyOnWriteDisk::new(self.disk.clone()));
@@ -120,8 +124,8 @@ impl DataDir {
         }
     }
 
-    /// Adds the writes that only the WAL has to the revision of a copy, for a person to read. That takes as long as a restart, and
-    /// changes no file. Returns true if the copy has changed.
+    /// Advances the revision in `facts.copy` by the writes that only the WAL has, so that messages show the member's
+    /// real revision. This takes as long as a restart, and changes no file. Returns true if the revision was updated.
     pub(crate) fn complete_revision(&self, facts: &mut Facts) -> bool {
         let Some(copy) = &mut facts.copy else {
             return false;
@@ -158,7 +162,8 @@ impl DataDir {
         applier.revision_after(&entries).ok()
     }
 
-    /// Returns the facts of a member that has no peers, or whose stored history covers its database.
+    /// Completes `facts` from the database alone, for a member that has no peers, or whose stored lineage ends where
+    /// its database does. Returns `None` for any other member, whose WAL must be read.
     fn read_without_wal(&self, facts: &Facts, backend: &Backend) -> Option<Facts> {
         let members = members_of(backend);
         let facts = Facts {
@@ -198,7 +203,8 @@ impl DataDir {
         is_one_lineage(stored_lineage, backend, &log).then_some(log)
     }
 
-    /// Returns the copy that a database and its WAL hold together.
+    /// Returns the ids, lineages and members that a database and its WAL hold together. `backend` or `log` is `None`
+    /// if that file is missing or unusable. The members include the changes in the WAL that are not applied yet.
     fn describe(&self, backend: Option<&Backend>, log: Option<&Recovered>) -> DataCopy {
         let identity = log.map(|log| log.identity).or(backend.and_then(owner_of));
         let identity = identity.unwrap_or(Identity {
@@ -245,7 +251,8 @@ impl DataDir {
         }
     }
 
-    /// Removes the empty database of a first start that has ended before it had a log. It may have another id than the next one.
+    /// Removes the empty database of a first start that was interrupted before it created a WAL. That database may
+    /// record another member id than this start will use.
     pub(super) fn remove_unused_database(&mut self) -> Result<(), Error> {
         let view = CopyOnWriteDisk::new(self.disk.clone());
         let path = backend_path(self.path());
@@ -265,7 +272,8 @@ impl DataDir {
         Ok(())
     }
 
-    /// Returns the lineage that is known to be committed, and that of the whole log if there is one.
+    /// Returns the lineage up to the last entry that is known to be committed, and the lineage up to the end of the
+    /// WAL. Without a WAL, the first ends at the database's applied index, and the second is `None`.
     fn lineages(
         &self,
         identity: Identity,
@@ -373,7 +381,7 @@ pub(crate) fn is_one_lineage(
 }
 
 /// Returns the fingerprint of the database from which the cluster starts. Returns `None` if the database has applied
-/// entries of a leader, or if it ends before the WAL's snapshot `mark`.
+/// entries of a leader, or if it ends before the WAL's snapshot `mark`. A missing database counts as an empty one.
 fn origin_of(backend: Option<&Backend>, mark: SnapshotMark) -> Option<Origin> {
     let Some(backend) = backend else {
         return (mark.index == 0).then(Origin::default);
@@ -385,6 +393,7 @@ fn origin_of(backend: Option<&Backend>, mark: SnapshotMark) -> Option<Origin> {
     Origin::of(backend).ok()
 }
 
+/// Returns the members that the database lists, by id; none if they cannot be read.
 fn members_of(backend: &Backend) -> BTreeMap<u64, Peer> {
     let cluster = Cluster::restore(backend, usize::MAX).unwrap_or_default();
     let peer = |member: &quorate_core::ClusterMember| Peer {

@@ -81,7 +81,8 @@ pub(crate) fn update_peer_urls(opened: &mut Opened, peer_urls: &[String]) -> Res
     )
 }
 
-/// Appends configuration changes durably, and marks the whole log as committed.
+/// Appends encoded configuration changes durably to the WAL and to `log`, and marks the whole log as committed. They
+/// follow the last entry, or the database's `applied` index if the log has no entries.
 fn append_committed(
     wal: &mut Wal,
     log: &mut RecoveredLog,

@@ -15,12 +15,14 @@ use crate::data_dir::bootstrap::{self, Error};
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of retries if a file is still in use although the lock of the directory is free.
 const FILE_IN_USE_RETRIES: u32 = 50;
-/// Time that even a start which does not wait allows. A child that the program is starting holds its locks until it runs.
+/// Time for which even a start that does not wait retries. A child process that the program is spawning shares the
+/// program's file locks until it calls `exec`.
 const SHORT_WAIT: Duration = Duration::from_secs(1);
 /// Time after which etcd logs that it waits.
 const LONG_WAIT: Duration = Duration::from_secs(10);
 
-/// Runs `attempt`, and repeats it while another process uses the directory: for ever if `waits` is true, and otherwise for a moment.
+/// Runs `attempt`, and retries it while another process holds the lock of the directory: indefinitely if `waits` is
+/// true, and otherwise for `SHORT_WAIT`.
 ///
 /// # Errors
 /// Those of `attempt`. If another process holds only a file, this retries for some seconds first.
@@ -51,7 +53,8 @@ pub(crate) fn when_unused<T>(
                 "the data directory is in use by another process; waiting for that process to exit"
             );
         }
-        // Opening syncs directories, which slows down the other process. Checking the lock costs nothing.
+        // Poll only the lock, which is cheap. Each `attempt` syncs directories, which would slow down the other
+        // process.
         loop {
             thread::sleep(LOCK_POLL_INTERVAL);
             if started.elapsed() >= LONG_WAIT && !is_long_wait_logged {

@@ -212,6 +212,7 @@ impl DataDir {
         };
         let has_log = Wal::exists(disk, &self.options.wal_dir()).map_err(Error::Wal)?;
         let has_database = exists(&self.disk, &backend_path(path))?;
+        // A restore builds the database here, and moves it into place after the WAL.
         let restored = backend_path(&path.join(RESTORING_DIR).join("data"));
         let is_being_set_aside = facts.note.as_ref().is_some_and(|note| note.is_replaced);
         facts.content = if is_being_set_aside {
@@ -246,6 +247,9 @@ impl DataDir {
 
     /// Opens the directory on `disk` for a member, and passes the lock on to it. `alone` forces a new cluster. Also
     /// returns the member's lineage.
+    ///
+    /// Removes files that have become obsolete: the empty database of an interrupted first start, the evidence of lost
+    /// data once a new cluster is forced, and the note of a rejoin once the new id has a WAL.
     ///
     /// # Errors
     /// Those of [`bootstrap::open`].
@@ -318,7 +322,7 @@ impl DataDir {
         notes::write(&*self.disk, self.path(), notes::MOVED, &moved)
     }
 
-    /// Stores the list of repairs. If that fails, the limits only come later.
+    /// Stores the list of repairs. A failure is only logged: the repair then does not count toward the daily limit.
     pub fn note_repairs(&self, repairs: &Repairs) {
         if let Err(error) = notes::write(&*self.disk, self.path(), notes::REPAIRS, repairs) {
             tracing::warn!(%error, "cannot record the repair");

@@ -121,7 +121,8 @@ pub(crate) fn write(
     replace_atomic(disk, &path, &bytes).map_err(disk_error("write", &path))
 }
 
-/// Reads a file that decides about data, and so must not have a wrong digit. **Shape**: JSON, and a line with its CRC-32C.
+/// Reads a file that decides whether data may be discarded, and therefore has a checksum. Returns `None` if it is
+/// missing or damaged. **Shape**: JSON, and a line with its CRC-32C.
 pub(super) fn read_checked<T: DeserializeOwned>(disk: &dyn Disk, path: &Path) -> Option<T> {
     let text = String::from_utf8(read_bytes(disk, path)?).ok()?;
     let (json, crc) = text.trim_end().rsplit_once('\n')?;
@@ -187,7 +188,7 @@ fn owned<T>(owner: Identity, value: T) -> Owned<T> {
 /// Stores the lineage of a member for its next start.
 ///
 /// # Errors
-/// The directory cannot be changed. The next start then knows less.
+/// The directory cannot be changed. The next start then lacks the part of the lineage that is no longer in the WAL.
 pub fn store_history(
     disk: &dyn Disk,
     data_dir: &Path,

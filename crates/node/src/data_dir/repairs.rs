@@ -34,8 +34,8 @@ struct Repaired {
 }
 
 impl Fault {
-    /// Returns the number of repairs in a day after which a member stops. A second divergence is a bug, which copying would
-    /// hide. Repeated damage is a disk that fails.
+    /// Returns the number of repairs in a day after which a member stops. A second divergence indicates a bug, which
+    /// another repair would hide. Repeated damage indicates a failing disk.
     fn repairs_per_day_max(self) -> usize {
         match self {
             Self::Damage | Self::Loss => 3,
@@ -68,7 +68,7 @@ impl Repairs {
         self.0.iter().map(|r| (r.unix_time_ms, r.fault, &*r.cause))
     }
 
-    /// Adds a repair.
+    /// Adds a repair, and forgets the oldest ones beyond `REMEMBERED_MAX`.
     pub fn add(&mut self, fault: Fault, cause: &str, unix_time_ms: u64) {
         self.0.push(Repaired {
             unix_time_ms,
@@ -87,7 +87,7 @@ impl Repairs {
         }
     }
 
-    /// Returns that entry for the last state that has differed.
+    /// Returns the index that `set_last_index` has recorded for the last repair of a divergence.
     pub(crate) fn diverged_index(&self) -> Option<u64> {
         self.0.iter().rfind(|r| r.fault == Fault::Divergence)?.index
     }

@@ -101,7 +101,7 @@ impl ReserveDisk {
             .open(&self.reserve_for(path), OpenMode::ReadWrite)?;
         let len = file.len()?;
         file.set_len(len.saturating_sub(bytes))?;
-        // A file system may hand out the blocks only when their release is durable.
+        // A file system may reuse the freed blocks only after the truncation is durable.
         file.sync_all()?;
         Ok(len > 0)
     }

@@ -82,8 +82,9 @@ impl DataDir {
         notes::write(&*self.disk, self.path(), notes::REJOIN, note)
     }
 
-    /// Empties the directories of a member. `facts` are those that `old_files` was decided by. If they have the note of an interrupted
-    /// call, this finishes its work.
+    /// Moves the member's WAL and database aside, which leaves it without data. `old_files` says whether they must be
+    /// kept, and `facts` describe the directory as it was when that was decided. Finishes an interrupted call if
+    /// `facts` have its note.
     ///
     /// # Errors
     /// The directory is in use, or cannot be changed.
@@ -95,7 +96,8 @@ impl DataDir {
         self.move_aside(facts, interrupted.unwrap_or_default(), old_files)
     }
 
-    /// Moves the WAL and the database away. Each step is durable before the next one begins.
+    /// Moves the WAL and the database away. Each step is durable before the next one begins. `note` records the
+    /// progress, and is removed at the end unless it lists voters, which the rest of a rejoin needs.
     ///
     /// | step | a start after a crash in it |
     /// |---|---|
@@ -148,7 +150,8 @@ impl DataDir {
         notes::remove(disk, path, notes::LOST)
     }
 
-    /// Empties the directories of a member whose old id is removed, and counts the rejoin.
+    /// Moves aside the files of a member whose old id is removed. Counts that as a rejoin at `unix_ms` toward the daily
+    /// limit, unless somebody else has removed the id.
     ///
     /// # Errors
     /// The same as for [`Self::set_aside`].
@@ -241,8 +244,8 @@ impl DataDir {
             .map_err(disk_error("keep the replaced files in", self.path()))
     }
 
-    /// Renames the database to `REPLACED_FILE`. Removes it instead if it is only evidence, and the disk lacks room for
-    /// two more databases.
+    /// Renames the database to `REPLACED_FILE`, and stores its lineage next to it if the cluster has all its data.
+    /// Removes it instead if it is only `OldFiles::Evidence`, and the disk lacks room for two more databases.
     pub(crate) fn move_database(&self, facts: &Facts, old_files: OldFiles) -> Result<(), Error> {
         let disk = &*self.disk;
         let old = backend_path(self.path());
@@ -356,6 +359,7 @@ fn move_log(disk: &dyn Disk, wal_dir: &Path, proof: Option<&Lineage>) -> io::Res
     mark(disk, &replaced, proof)
 }
 
+/// Copies the WAL segments to the subdirectory `REPLACED_DIR` durably.
 fn copy_log(disk: &dyn Disk, wal_dir: &Path) -> io::Result<()> {
     let replaced = wal_dir.join(REPLACED_DIR);
     create_dir_durable(disk, &replaced)?;

@@ -19,7 +19,8 @@ pub(crate) fn is_oversized(size_bytes: u64, needed_bytes: u64, gain_bytes_min: u
     size_bytes.saturating_sub(needed_bytes) >= gain_bytes_min.max(needed_bytes / 2)
 }
 
-/// Shrinks an oversized database in place if its disk is nearly full, and has no room for a copy. A failure to shrink it is only logged.
+/// Shrinks an oversized, undamaged database in place if its disk is nearly full, and has no room for a copy. Returns
+/// the database, which is reopened after an attempt to shrink it. A failed attempt is only logged.
 pub(super) fn shrink_if_disk_is_full(
     place: &SnapshotDir,
     backend: Backend,

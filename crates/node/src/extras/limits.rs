@@ -79,7 +79,8 @@ fn parse(contents: &Contents) -> Result<Rules, String> {
 }
 
 impl Limits {
-    /// Counts the prefixes of the file's rules, and starts the thread if there is any work for it.
+    /// Creates the limiter and loads the rules of the limits file. Starts the thread unless there is no such file and
+    /// the quota guard is off.
     pub(crate) fn start(
         config: &Config,
         live: &CurrentStores,
@@ -160,7 +161,8 @@ impl Worker {
         }
     }
 
-    /// Takes the rules from the contents that were seen last, if those are new.
+    /// Parses the contents that were read last, if they have changed, and gives their rules to the limiter. Invalid
+    /// contents are logged, and leave the previous rules in place.
     fn use_file(&mut self) {
         if self.seen == self.parsed {
             return;

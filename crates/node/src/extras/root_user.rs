@@ -72,13 +72,15 @@ impl RootUser {
         }))
     }
 
-    /// Turns authentication on if that is due. Returns false if it has to be tried again before clients are served.
+    /// Creates the user and the role `root`, and enables authentication. Does nothing if that is enabled already, or if
+    /// the cluster has data and `--require-auth` is not set. Returns false if it must be retried before clients are
+    /// served.
     pub(crate) async fn set_up(&self, handles: &Handles, client: &LocalClient) -> bool {
         if handles.auth.is_enabled() {
             return true;
         }
-        // etcd ignores the password's environment variable, so a cluster with data may have clients that it would lock
-        // out.
+        // etcd ignores the password's environment variable, so it may be set on an existing cluster whose clients do
+        // not log in. Enabling authentication would lock them out.
         if !self.is_required && handles.live.reader().current_revision() > 1 {
             tracing::error!(
                 "a root password is set, but authentication is disabled and every client has full access; set --require-auth to enable it"

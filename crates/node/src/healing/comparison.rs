@@ -60,6 +60,7 @@ impl Comparer {
         }
     }
 
+    /// Performs one task of a comparison. Tasks that produce no data return `TaskResult::Done`.
     async fn perform(&self, task: ComparisonTask) -> TaskResult {
         match task {
             ComparisonTask::Wait(ms) => sleep(Duration::from_millis(ms)).await,
@@ -89,6 +90,7 @@ impl Comparer {
     async fn tell_diverged(&self, ids: &[MemberId], index: u64) {
         for id in ids {
             tracing::error!("member-id" = %id, "a member has diverged from the majority and is being told to stop");
+            // The backup must no longer trust the base snapshots that this member has stored.
             self.backup_report
                 .note_divergence(*id, self.cluster.view.applied());
             let body = Bytes::copy_from_slice(&index.to_be_bytes());

@@ -59,7 +59,8 @@ async fn own_digest_at(client: &LocalClient, index: u64) -> Option<DigestAt> {
 /// Returns this member's newest digest, encoded. The response is empty if the digest is not known.
 ///
 /// # Errors
-/// A new member that waits for its first snapshot has no state. An empty response would make all members read all their keys.
+/// No entry is applied yet, as in a new member that waits for its first snapshot. An empty response would count as a
+/// difference, and make all members read all their keys for a full comparison.
 pub(crate) async fn handle_digest_request(cluster: &ClusterClient) -> Result<Bytes, RejectReason> {
     if cluster.view.applied() == 0 {
         return Err(RejectReason::Other("no entry is applied yet".to_owned()));
@@ -85,7 +86,7 @@ pub(crate) async fn digest_responses(
 }
 
 /// Compares the newest digest of the member `id` with this member's digest at the same index. Returns `None` if that
-/// member does not respond.
+/// member does not respond. No difference is reported if this member has no digest at that particular index.
 async fn digest_response(cluster: &ClusterClient, id: MemberId) -> Option<DigestResponse> {
     let response = cluster
         .transport

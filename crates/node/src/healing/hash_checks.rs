@@ -77,6 +77,8 @@ impl HashChecker {
             return;
         };
         let others = self.hashes_of_others(before.hash_revision).await;
+        // After this linearizable read, this member has all that the others had applied, so none may be ahead of
+        // `after`.
         let read = self
             .cluster
             .local_client

@@ -127,7 +127,8 @@ pub(crate) async fn promote_when_caught_up(cluster: ClusterClient, api: ClientAp
     }
 }
 
-/// Asks the leader to promote this member, by etcd's protocol if the leader does not support Quorate's.
+/// Asks the leader to promote this member, by etcd's protocol if the leader does not support Quorate's. A failed
+/// request counts as a success if the member turns out to be a voter already.
 async fn ask_for_promotion(cluster: &ClusterClient, api: &ClientApi) -> Result<(), String> {
     let own = cluster.view.member_id();
     let leader = cluster.view.leader();

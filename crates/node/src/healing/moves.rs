@@ -47,11 +47,12 @@ pub(crate) async fn record(cluster: ClusterClient, mut moved: Moved, data_dir: P
     }
     cluster.addresses.set_progress(moved.clone());
     let members = update_until_recorded(&cluster, &moved).await;
-    // After a restart, the member dials the URLs in its database until it has found a leader.
+    // Wait until the new URLs are flushed: once the move is recorded, a restart dials the URLs in the database file.
     let applied = cluster.view.applied();
     while cluster.live.backend().durable().index < applied {
         sleep(tasks::MOVE.period).await;
     }
+    // Members that are not in `--initial-cluster` keep their old URLs, which stay in `old` so that they are not dialed.
     let is_left_behind = |member: &&Member| {
         has_old_urls(&moved, member) && listed_urls(&moved.listed, &members, member).is_none()
     };
@@ -82,7 +83,7 @@ pub(crate) fn advise(config: &Config, cluster: ClusterClient) -> impl Future<Out
     let mut listed = config.initial_peer_urls();
     let advertised = url_texts(&config.initial_advertise_peer_urls);
     listed.entry(config.name.clone()).or_insert(advertised);
-    // A restart needs no peer URL in its flags, so the default says nothing about the address.
+    // A restart does not need peer URLs in its flags, so the default URL is no sign that the member has moved.
     listed.retain(|_, urls| *urls != [PLACEHOLDER_PEER_URL]);
     async move {
         let mut pause = tasks::MOVE.period * FOLLOWER_ROUNDS;
@@ -120,6 +121,7 @@ async fn current_members(cluster: &ClusterClient) -> Arc<Vec<Member>> {
 }
 
 /// Proposes updates until no listed member has old URLs, and this one has its own. Returns the members at that moment.
+/// The leader updates all members. A follower updates only itself, and only after `FOLLOWER_ROUNDS`.
 async fn update_until_recorded(cluster: &ClusterClient, moved: &Moved) -> Arc<Vec<Member>> {
     let own = cluster.view.member_id();
     let mut rounds = 0;
@@ -169,7 +171,7 @@ fn warn_about_unlisted(cluster: &ClusterClient, listed: &PeerUrlsByName) {
     }
 }
 
-/// Returns the listed URLs of each member that has other ones.
+/// Returns the updates that are still needed: the `listed` URLs of each member whose stored URLs differ from them.
 fn outdated(listed: &PeerUrlsByName, members: &[Member]) -> Vec<Update> {
     let update = |member: &Member| {
         let urls = listed_urls(listed, members, member)?;

@@ -74,7 +74,8 @@ pub(crate) fn start(
 }
 
 impl Scrubber {
-    /// Runs a scrub whenever one is due or an operator has requested one, until the member stops.
+    /// Runs a scrub whenever one is due or an operator has requested one, until the member stops. After each scrub, it
+    /// publishes the findings, and a leader requests a comparison of all members' states.
     fn run(&mut self) -> Result<(), Stopped> {
         let view = self.cluster.view.clone();
         let interval = self.interval;
@@ -96,7 +97,7 @@ impl Scrubber {
             drop(status);
             let findings = self.round()?;
             let ended_ms = unix_time_ms();
-            // Without the note, the next start only scrubs earlier.
+            // A failure is harmless: the next start then only scrubs earlier than necessary.
             let _ = notes::write(
                 &*self.cluster.disk,
                 &self.data_dir,
@@ -128,6 +129,7 @@ impl Scrubber {
         self.step_begun = Instant::now();
         let mut findings = self.scrub_log();
         if !findings.is_empty() {
+            // The raft loop then takes a snapshot, after which the damaged segment can be released.
             self.cluster.queue.push(Event::LogDamaged);
         }
         findings.extend(self.scrub_database()?);
@@ -168,7 +170,7 @@ impl Scrubber {
     }
 
     /// Verifies the checksums of the database's pages, and returns a description of the damage if a page in use may be
-    /// affected.
+    /// affected. Mismatches in unused pages are ignored. Damage in use is also reported to the backend.
     fn scrub_database(&mut self) -> Result<Option<String>, Stopped> {
         let mut position = Some(0);
         let mut first_suspect = None;
@@ -212,7 +214,8 @@ impl Scrubber {
         )))
     }
 
-    /// Counts a step, and leaves the disk to others for at least as long as it took.
+    /// Adds `read_bytes` to the scrub's progress, and sleeps at least as long as the last step took, so that the scrub
+    /// uses the disk for at most half of the time.
     fn pause(&mut self, read_bytes: u64) -> Result<(), Stopped> {
         self.cluster.view.scrub().read_bytes += read_bytes;
         let worked = self.step_begun.elapsed();

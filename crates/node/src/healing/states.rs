@@ -89,7 +89,9 @@ impl StateSummaries {
         }
     }
 
-    /// Returns the progress of this member's summary of the capture at `index`, and begins it if necessary.
+    /// Returns the progress of this member's summary of the state that it has captured at log index `index`, and starts
+    /// the summary if necessary. Waits briefly for that entry to be applied. Returns `Done(None)` if there is no such
+    /// capture.
     async fn own_progress(&self, index: u64) -> Progress {
         let deadline = Instant::now() + APPLY_TIMEOUT;
         while self.cluster.view.applied() < index && Instant::now() < deadline {

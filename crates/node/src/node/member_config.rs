@@ -62,7 +62,7 @@ pub(crate) fn member_config(
         catchup_entries: config.snapshot_catchup_entries,
         flush_interval_ms: ms(config.backend_batch_interval),
         flush_bytes: flush_bytes(budgets),
-        // A shadow takes all that its source has taken.
+        // A shadow must accept every write that its source has accepted, so its quota is disabled.
         quota_bytes: if is_shadow {
             -1
         } else {

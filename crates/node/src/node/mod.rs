@@ -214,8 +214,9 @@ impl Node {
         self.stop_raft_loop()
     }
 
-    /// Stops the raft loop and the threads that write log and database, and returns why the loop has ended. Other threads
-    /// may still work, and all files stay open until the node is dropped. That is enough for a process that will exit.
+    /// Stops the extras, the raft loop and the threads that write log and database, and returns why the loop has ended.
+    /// A second call returns `ExitReason::Stopped`. Other threads may still work, and all files stay open until the
+    /// node is dropped. That is enough for a process that will exit.
     pub fn stop_raft_loop(&mut self) -> ExitReason {
         // `tasks/mod.rs` lists what ends in each step.
         self.scrubber = None;
@@ -226,6 +227,7 @@ impl Node {
         let after_flush = extras.stop();
         self.queue.push(Event::Stop);
         let reason = engine.join().unwrap_or(ExitReason::Fatal(Failure::Panic));
+        // A shadow's record may be stored only after the final flush, which only a clean stop guarantees.
         if let (Some(after_flush), ExitReason::Stopped) = (after_flush, &reason) {
             after_flush();
         }

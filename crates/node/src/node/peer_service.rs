@@ -53,7 +53,8 @@ impl PeerService {
         self.wait_applied_or(|| false).await
     }
 
-    /// Does the same, but ends early once `is_done` returns true.
+    /// Waits until all entries that are committed now have been applied, or until `is_done` returns true. Fails with
+    /// `NotCaughtUp` after `APPLY_TIMEOUT`.
     async fn wait_applied_or(&self, is_done: impl Fn() -> bool) -> Result<(), RejectReason> {
         let committed = self.view.committed();
         let poll_applied = async {
@@ -66,7 +67,8 @@ impl PeerService {
             .map_err(|_| RejectReason::NotCaughtUp)
     }
 
-    /// Promotes a learner on this member, or on the leader if this member does not lead.
+    /// Promotes a learner, and returns the new member list. If this member does not lead, it forwards the request to
+    /// the leader with the caller's auth `token`, and retries until the request timeout.
     ///
     /// Source: etcd v3.7.1 server/etcdserver/server.go PromoteMember.
     async fn promote_here_or_on_leader(
@@ -213,6 +215,8 @@ impl Service for PeerService {
         }
     }
 
+    /// Promotes the learner `id` if the auth `token` permits it. Waits for the committed entries first, so that the
+    /// token is checked against the current auth state. Failures are counted in the promotion metrics.
     fn promote(
         &self,
         id: MemberId,
@@ -253,10 +257,13 @@ impl Service for PeerService {
         })
     }
 
+    /// Renews a lease after the committed entries are applied, since one of them may revoke it. Returns its TTL in
+    /// seconds.
     fn renew_lease(&self, id: LeaseId) -> BoxFuture<Result<i64, RejectReason>> {
         let this = self.clone();
         Box::pin(async move {
-            // During a long write, the member itself looks for a revocation among the waiting entries.
+            // A long write would delay the renewal. The member then checks the unapplied entries for a revocation
+            // instead.
             this.wait_applied_or(|| this.view.has_long_write()).await?;
             let to_submission = |token| Submission::LeaseRenew { token, id };
             match this.local_client.request(to_submission).await {
@@ -285,6 +292,8 @@ impl Service for PeerService {
         Box::pin(async move { this.time_to_live_if_leader(id, false).await })
     }
 
+    /// Passes a request of another Quorate member to the handler of its topic. Fails with `NotCaughtUp` while the node
+    /// starts or stops, because the handlers do not exist then.
     fn exchange(&self, topic: String, body: Bytes) -> BoxFuture<Result<Bytes, RejectReason>> {
         let topics = self.topics.upgrade();
         Box::pin(async move {
@@ -296,6 +305,7 @@ impl Service for PeerService {
         })
     }
 
+    /// Returns whether a downgrade is enabled, as of a linearizable read.
     fn downgrade_enabled(&self) -> BoxFuture<Result<bool, RejectReason>> {
         let this = self.clone();
         Box::pin(async move {

@@ -69,7 +69,8 @@ pub(super) struct Peers {
     pub(super) transfers: Transfers,
 }
 
-/// Starts the connections to other members: the listeners and the periodic checks.
+/// Starts the transport, serves the peer listeners, runs the initial corruption check if that is enabled, and starts
+/// the background tasks.
 ///
 /// # Errors
 /// Returns an error if they cannot be started, or if the initial corruption check fails.
@@ -219,7 +220,8 @@ fn topics(args: &StartArgs<'_>, peers: &Peers) -> Topics {
     }
 }
 
-/// Starts the transport without serving its listeners yet, and returns the client that background tasks use.
+/// Starts the transport without serving its listeners yet, and returns the client that background tasks use. `topics`
+/// is the still empty slot for the handlers of Quorate's peer requests.
 fn start_transport(
     args: &StartArgs<'_>,
     topics: &Arc<OnceLock<Topics>>,
@@ -278,6 +280,7 @@ fn stored_move(args: &StartArgs<'_>) -> Option<Moved> {
     Some(Moved { listed, ..stored })
 }
 
+/// Creates the handler that passes the transport's Raft messages and connection events to the raft loop.
 fn message_handler(
     args: &StartArgs<'_>,
     addresses: PeerAddresses,

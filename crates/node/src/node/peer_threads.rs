@@ -18,6 +18,8 @@ pub(super) struct PeerThreads {
 }
 
 impl PeerThreads {
+    /// Starts the thread `peers`, and one stream thread per `PROCESSORS_PER_STREAM_THREAD` processors, which may be
+    /// none.
     pub(super) fn start(processors: usize) -> io::Result<Self> {
         let start = |task: Task| {
             RuntimeThread::start_with_stack(task.name().to_owned(), task.stack_bytes())

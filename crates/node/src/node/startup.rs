@@ -129,7 +129,8 @@ pub(super) fn start<R: ReplySink + Send + 'static>(
     Ok(node)
 }
 
-/// Starts the scrub, the extras and the raft loop.
+/// Starts the scrub, the extras and the raft loop. `is_forced` is true if this start has forced a single-member
+/// cluster. `shadow` is the stored state of a member that follows another cluster.
 fn start_threads<R: ReplySink + Send + 'static>(
     node: &mut Node,
     options: Options<'_, R>,
@@ -272,7 +273,7 @@ fn disk_thread_options(
     }
 }
 
-/// Starts the thread of the raft loop.
+/// Starts the thread of the raft loop. It reports `NodeEvent::Exited` when the loop ends, even by a panic.
 fn spawn_engine<R: ReplySink + Send + 'static>(
     raft_loop: Arc<SharedRaftLoop<R>>,
     on_event: Arc<dyn Fn(NodeEvent) + Send + Sync>,

@@ -106,7 +106,9 @@ impl PeerAddresses {
         }
     }
 
-    /// Gives the transport the URLs that have changed. They depend on the names, which members publish later than their URLs.
+    /// Updates the transport's peers to the URLs at which they must be dialed now, and removes those that must not be
+    /// dialed. Does nothing without `--update-peer-urls`. The URLs depend on the members' names, which are published
+    /// later than their URLs, so they can change without a membership change.
     pub(crate) fn dial(&self, transport: &Transport) {
         let Some(moving) = &self.moving else {
             return;

@@ -58,7 +58,8 @@ impl Capabilities {
         }
     }
 
-    /// Reads the result of a request. Returns `None` if it must be repeated.
+    /// Decodes the result of a request. A peer that refuses it, or sends an invalid or oversized response, has no
+    /// capabilities. Returns `None` after any other failure, so that the request is retried.
     fn from_response(response: Result<Bytes, Error>) -> Option<Self> {
         match response {
             Ok(bytes) if bytes.len() > RESPONSE_BYTES_MAX => Some(Self::default()),
@@ -112,7 +113,8 @@ impl PeerCapabilities {
         }
     }
 
-    /// Tells the member its own priority, and the priorities and capabilities of the members that are connected.
+    /// Passes to the raft loop's `member` its own leader priority, those of the connected peers, and the set of
+    /// connected peers that support `BOUND_PROPOSALS`.
     pub(super) fn pass_to(&self, member: &mut Member, transport: &Transport, own_priority: i64) {
         let known = self.0.lock();
         let mut priorities = BTreeMap::new();

@@ -98,7 +98,8 @@ impl ClusterClient {
         }
     }
 
-    /// Returns the id of the changed member, and all members after the change.
+    /// Proposes a membership change, and waits until it is applied or times out. Returns the id of the changed member,
+    /// and all members after the change.
     pub(crate) async fn change_members(
         &self,
         change: MemberChange,

@@ -27,7 +27,7 @@ impl ClientApi {
         security.cert.clone_from(&tls.cert_file);
         security.key.clone_from(&tls.key_file);
         security.cacert.clone_from(&tls.trusted_ca_file);
-        // Members that have certificates and no authority cannot verify each other.
+        // Without a trusted CA, there is nothing to verify the other members' certificates against.
         security.insecure_skip_tls_verify =
             tls.cert_file.is_some() && tls.trusted_ca_file.is_none();
         let credentials = root_password.map(|password| Credentials::Password {
@@ -65,7 +65,8 @@ impl ClientApi {
         self.call(cluster_id, members, "Cluster/MemberPromote", request)
     }
 
-    /// Makes one call to a voter among `members`, after checking that it belongs to the cluster `cluster_id`.
+    /// Makes one call to a voter among `members`, after checking that it belongs to the cluster `cluster_id`. Blocks
+    /// until the call ends, and discards the response.
     fn call(
         &self,
         cluster_id: ClusterId,

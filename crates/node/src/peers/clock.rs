@@ -20,7 +20,8 @@ impl ClusterClock {
         unix_time_ms().saturating_add_signed(self.correction_ms.load(Ordering::Relaxed))
     }
 
-    /// Corrects the clock by the results of the probes.
+    /// Updates the correction once per period, from the clock differences that the transport measures to the other
+    /// members.
     pub(crate) async fn follow(self, transport: Transport) {
         let correction = self.correction_ms;
         loop {

@@ -66,7 +66,8 @@ impl Handshakes {
         }
     }
 
-    /// Stores a lineage, unless the last one of this run is stored already.
+    /// Writes a lineage to its file. After the call that `is_last`, further calls write nothing, so that a late
+    /// background write cannot replace the final lineage.
     fn store(&self, lineage: &Lineage, is_last: bool) {
         let mut has_ended = self
             .has_ended
@@ -137,6 +138,7 @@ impl Handshakes {
                     body,
                     this.cluster.timeout,
                 );
+                // `Untold` means that the peer has responded without a summary, as etcd and earlier releases do.
                 let introduction = match response.await {
                     Ok(body) => {
                         decode_summary(&body).map_or(Introduction::Untold, Introduction::Told)
@@ -161,7 +163,7 @@ impl Handshakes {
         self.unstored.borrow().clone()
     }
 
-    /// Returns the task that stores each later lineage.
+    /// Returns the task that writes the lineage to its file after each `store_later`, on the blocking `pool`.
     pub(crate) fn store_lineages(self, pool: ThreadPool) -> impl Future<Output = ()> {
         let mut unstored = self.unstored.subscribe();
         async move {

@@ -67,10 +67,11 @@ impl MemberListProbe {
         }
     }
 
-    /// Starts a task that requests the member list of `id` repeatedly, if that member is not in the local list or has
-    /// not published itself there. Must be called in a running tokio runtime.
+    /// Starts a task that requests the member list of `id` at `urls`, and repeats that until the member is known here
+    /// (see `is_known`) or `FAILURES_MAX` requests have failed. Its held proposals are released after each attempt,
+    /// even a failed one. Must be called in a running tokio runtime.
     ///
-    /// Returns false if no request is necessary or possible.
+    /// Returns true if such a task is running now, and false if none is needed or possible.
     pub(crate) fn probe_if_unknown(&self, id: MemberId, urls: Vec<String>) -> bool {
         if urls.is_empty() || self.is_known(id) {
             return false;
@@ -87,7 +88,7 @@ impl MemberListProbe {
         }
         let this = self.clone();
         tokio::spawn(async move {
-            // A silent URL must leave time for the next one.
+            // Allow `TIMEOUT` for each URL, so that one that does not respond leaves time for the next.
             let time_max = urls.iter().map(|_| TIMEOUT).sum();
             let mut failures = 0;
             while !this.is_known(id) && failures < FAILURES_MAX {
@@ -164,8 +165,10 @@ impl MemberListProbe {
             && self.view.ignored_peers().iter().all(|peer| peer.id != id)
     }
 
-    /// Requests the member list of `id`, and passes it to the raft loop twice: at once, and again if a linearizable
-    /// read succeeds and the member has no other list by then. Returns false if the member does not respond, or is in another cluster.
+    /// Requests the member list of `id`, and passes it to the raft loop twice: at once, and again after a linearizable
+    /// read, when this member's own list is known to be current. The second time is skipped if the read fails, or if
+    /// the other member's list has changed meanwhile. Returns false if the member does not respond, or is in another
+    /// cluster.
     async fn fetch_member_list(&self, id: MemberId, urls: &[String]) -> bool {
         let Ok((cluster, members)) = self.client.members(urls, TIMEOUT).await else {
             return false;

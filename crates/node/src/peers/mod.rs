@@ -85,6 +85,7 @@ impl PeerConnections {
         }
         self.cluster.addresses.dial(&self.cluster.transport);
         if !actions.images.is_empty() {
+            // `images` has the state to send for each snapshot message, in the same order.
             let is_snapshot = |message: &mut Message| message.r#type() == MessageType::MsgSnap;
             let messages = actions.send.extract_if(.., is_snapshot);
             for (message, source) in messages.zip(actions.images.drain(..)) {

@@ -27,7 +27,8 @@ const DAMAGED_BIT: u8 = 1;
 const AWAITS_REPAIR_BIT: u8 = 2;
 const BEHIND_BIT: u8 = 4;
 
-/// Takes in the leader's report, and returns this member's. The response is empty before the first tick.
+/// Passes the leader's report in `body`, if there is one, to this member's status, and returns this member's encoded
+/// report. The response is empty before the first tick.
 pub(crate) fn handle_quota_request(status: &MemberStatus, body: Bytes) -> Bytes {
     if let Some(report) = decode_request(body) {
         status.handle_leader_report(report);
@@ -49,8 +50,8 @@ pub(crate) fn ask_quotas_when_due(cluster: &ClusterClient, member: &mut Member) 
     }
 }
 
-/// Requests the reports of these members in parallel. It is `None` for a member that is not connected or gives no valid
-/// response.
+/// Requests the reports of these members in parallel. A report is `None` if the member is not connected or gives no
+/// valid response. If this member leads, its requests carry its term and commit index.
 pub(crate) async fn reports_of(
     cluster: &ClusterClient,
     ids: Vec<MemberId>,

@@ -9,7 +9,8 @@ use quorate_proto::MemberId;
 use super::ClusterClient;
 use crate::tasks;
 
-/// Records the first moment at which the member has a leader and no one-way connection to a voter. A later network fault does not undo that.
+/// Waits until the member has a leader, and no voter's connection works in only one direction. Then marks the member as
+/// reached in its status. A later network fault does not undo that.
 pub(crate) async fn wait_until_reached(cluster: ClusterClient) {
     loop {
         tokio::time::sleep(tasks::REACHABILITY.period).await;

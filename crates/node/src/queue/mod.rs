@@ -280,6 +280,7 @@ impl Queue {
         );
     }
 
+    /// Queues `report` for the raft thread, unless a queued event `is_same`, or the queue has `MAX_REPORTS` events.
     fn push_report(&self, report: Event, is_same: impl Fn(&Event) -> bool) {
         let mut inbox = self.shared.inbox.lock();
         if inbox.events.len() < MAX_REPORTS && !inbox.events.iter().any(is_same) {
@@ -356,6 +357,8 @@ impl RequestQueue for Queue {
         self.submit_with_authors(submissions, &mut Vec::new());
     }
 
+    /// Moves as many `submissions` into the queue as fit, together with their `authors`, and leaves the rest in the
+    /// vector. May run the raft loop on the calling thread to process them.
     fn submit_with_authors(
         &self,
         submissions: &mut Vec<Submission>,

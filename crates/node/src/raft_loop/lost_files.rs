@@ -5,7 +5,8 @@ use super::RaftLoop;
 use crate::error::{ExitReason, Failure};
 
 impl<O: ReplySink> RaftLoop<O> {
-    /// Suspends the member.
+    /// Suspends the member because its files are no longer at their paths, and logs the `cause` unless it is suspended
+    /// already.
     pub(super) fn handle_files_lost(&mut self, cause: String) {
         if self.member.status().suspension().is_none() {
             tracing::error!(
@@ -29,21 +30,24 @@ impl<O: ReplySink> RaftLoop<O> {
         None
     }
 
-    /// Returns the reason to exit after a failure of a disk thread, unless the files are lost: no file can be created in a deleted
-    /// directory, and an exit would delete the open ones.
+    /// Returns the reason to exit after a failure of a disk thread. If the member's files are lost, it suspends the
+    /// member instead, and postpones the failure until they are back: the loss may be the cause of the failure, and an
+    /// exit would close the last handles of deleted files, and so destroy their data.
     pub(super) fn handle_failure(&mut self, failure: Failure) -> Option<ExitReason> {
         let Some(cause) = self.path_check.find_loss() else {
             return Some(ExitReason::Fatal(failure));
         };
         self.handle_files_lost(cause);
         tracing::error!(error = %failure, "this member must be restarted before it accepts writes again");
+        // A failed append is never overwritten, because `has_failed_append` must stay true.
         if !self.has_failed_append() {
             self.postponed_failure = Some(failure);
         }
         None
     }
 
-    /// Returns true if the WAL lacks a batch. The sync of a later one would count for that one too, so nothing may follow it.
+    /// Returns true if a failed WAL append is postponed. Nothing more may be appended then, because the sync of a later
+    /// batch would also acknowledge the missing one.
     pub(super) fn has_failed_append(&self) -> bool {
         matches!(self.postponed_failure, Some(Failure::WriteLog(_)))
     }

@@ -160,6 +160,7 @@ impl<O: ReplySink + Send + 'static> SharedRaftLoop<O> {
 }
 
 impl<O: ReplySink + Send + 'static> InlineRunner for SharedRaftLoop<O> {
+    /// Runs up to `iterations_max` iterations on the calling thread, which owns the queue, and then releases the queue.
     fn run_inline(&self, iterations_max: u32) {
         let mut iterations = 0;
         loop {
@@ -193,7 +194,8 @@ impl<O: ReplySink> LoopState<O> {
         }
     }
 
-    /// Runs one iteration, and records and returns its duration.
+    /// Runs one iteration, and returns its duration. Records that for the stall statistics and the queue's busy time,
+    /// and in `log`, which reports a slow iteration with its longest stage. Only the raft thread passes `next_tick`.
     fn run_timed(
         &mut self,
         log: &mut TurnLog,
@@ -228,7 +230,8 @@ impl<O: ReplySink> LoopState<O> {
     /// voter (its loop may append to the log), has much to apply, had a slow inline run since the last tick, or stops.
     fn allows_inline(&self) -> bool {
         let status = self.raft_loop.member.status();
-        // Only the leader of a cluster with one voter has this property.
+        // Local reads are linearizable only on the leader of a cluster with one voter, which may sync the WAL in the
+        // loop.
         let appends_inline = status.reads_are_linearizable();
         let unapplied = status.appended().saturating_sub(status.applied());
         let is_busy = unapplied > INLINE_UNAPPLIED_MAX;
@@ -274,6 +277,7 @@ impl<O: ReplySink> LoopState<O> {
             let submissions = std::mem::take(&mut batch.submissions);
             raft_loop.member.announce_authors(&mut batch.authors);
             raft_loop.member.handle_submissions(submissions);
+            // The member has consumed the vector, so allocate its successor here, outside the queue's lock.
             batch.submissions.reserve(capacity.min(1_024));
             stages.end("handling client requests");
         }
@@ -344,6 +348,7 @@ impl<O: ReplySink> RaftLoop<O> {
                 self.rejected_at_ms.get_or_insert(self.clock.now_ms());
             }
             Event::LogDamaged => {
+                // Start a new segment and take a snapshot, so that the damaged segment can be released.
                 self.disk_threads.wal.send(WalCommand::Cut);
                 self.member.force_snapshot();
             }
@@ -368,7 +373,9 @@ impl<O: ReplySink> RaftLoop<O> {
         None
     }
 
-    /// Returns true once, when the tick that [`Self::ticks_early`] asks for is due.
+    /// Returns true if the next tick should happen at once: `ticks_early` is set, and this member has become the leader
+    /// of a cluster with one voter. Clears `ticks_early` then, or once the member is ready, so this is true at most
+    /// once.
     fn take_early_tick(&mut self) -> bool {
         let is_due = self.ticks_early && self.member.status().reads_are_linearizable();
         let is_ready = self.on_ready.is_none();
@@ -391,9 +398,9 @@ impl<O: ReplySink> RaftLoop<O> {
             || is_over(self.removed_ms, REMOVAL_DELAY_MS)
     }
 
-    /// Passes the ticks that are due to the member, at most `MAX_LATE_TICKS`, with the connected peers, and advances
-    /// `next_tick`. Returns true if there was a tick. Restarts the delay of a removed member if it has no connected
-    /// peer or was paused.
+    /// Passes the ticks that are due to the member, at most `MAX_LATE_TICKS`, and advances `next_tick`. Returns true if
+    /// there was a tick. Before the first one, it tells the member which peers are connected, and their capabilities.
+    /// After the last one, it logs new damage of the database, and requests the peers' reports if those are due.
     fn tick_when_due(&mut self, next_tick: &mut Instant) -> bool {
         let now = Instant::now();
         let was_paused = now >= *next_tick + PAUSE_MIN;
@@ -401,6 +408,8 @@ impl<O: ReplySink> RaftLoop<O> {
         while now >= *next_tick {
             if ticks == 0 {
                 let active_since_ms = self.peers.active_since_ms();
+                // A removed member waits for `REMOVAL_DELAY_MS` of uninterrupted contact with its peers before it
+                // stops.
                 if (active_since_ms.is_empty() || was_paused) && self.removed_ms.is_some() {
                     self.removed_ms = Some(self.clock.now_ms());
                 }

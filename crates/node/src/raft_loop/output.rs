@@ -31,6 +31,7 @@ impl<O: ReplySink> RaftLoop<O> {
                 let _ = self.disk_threads.lists.send(job);
             }
             match long_write {
+                // A pause has no work. It only passes through the queue, so that other input is handled first.
                 Some(job) if job.is_pause() => {
                     self.queue.push(Event::LongWrite(Box::new(job.run())))
                 }
@@ -58,7 +59,8 @@ impl<O: ReplySink> RaftLoop<O> {
                 Err(failure) => return self.handle_failure(failure),
                 Ok(Some(synced)) => self.member.handle_synced(&synced),
                 Ok(None) => {
-                    // Until it is ready, the member applies entries from before its start.
+                    // The member is ready once `on_ready` is taken. Until then, it applies entries from before its
+                    // start, which must not be recorded with the current time.
                     if self.on_ready.is_none() {
                         self.times
                             .record(&self.member, &self.peers.cluster, &self.clock);
@@ -70,17 +72,18 @@ impl<O: ReplySink> RaftLoop<O> {
         }
     }
 
-    /// Executes the actions.
+    /// Executes the actions, and may append to the WAL on this thread instead of handing that to the WAL thread.
+    /// Returns the completed sync in that case, and `None` otherwise.
     ///
-    /// Returns the sync if it has appended to the log on this thread, and `None` if any append went to the WAL thread.
-    /// It appends here only if nothing else waits: neither clients, nor other members of a cluster, which must hear
-    /// from this one even if its disk is slow.
+    /// An inline append blocks the loop, so it happens only on the raft thread (`is_own_thread`) of a single-member
+    /// cluster that has no other work. A member with peers must keep responding to them even if its disk is slow.
     fn perform_and_append(
         &mut self,
         mut actions: Actions,
         is_own_thread: bool,
     ) -> Result<Option<Synced>, Failure> {
         if self.has_failed_append() {
+            // A later sync would also acknowledge the batch that has failed.
             actions.persist.clear();
         }
         let is_inline_append = is_own_thread

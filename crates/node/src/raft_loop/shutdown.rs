@@ -17,14 +17,16 @@ impl<O: ReplySink> RaftLoop<O> {
         exit_reason
     }
 
-    /// Logs the damage that was found since the last call, and that the member gets around.
+    /// Logs the database damage that was found since the last call, and that does not stop the member.
     pub(super) fn log_damage(&self) {
         for error in self.member.stores().backend.take_damage_reports() {
             tracing::error!(error, "the database is damaged; the member keeps running");
         }
     }
 
-    /// Does the work of [`Self::shut_down`], except for recording the stop in the event list.
+    /// Stops the member, sends its last output, stores its lineage and any evidence of lost data, and joins the disk
+    /// threads. Flushes the database after a requested stop, and after a failure if it is damaged. Returns the final
+    /// exit reason.
     fn stop_all(mut self, exit_reason: ExitReason) -> ExitReason {
         if let ExitReason::Fatal(Failure::Panic) = exit_reason {
             // The member may be half changed, so nothing more of it is sent or stored.

@@ -72,6 +72,8 @@ impl Stopping {
         let took_ms = now_ms - began_ms;
         let is_late = took_ms >= TRANSFER_TIMEOUT_MS;
         if let Some(transferred_ms) = self.transferred_at_ms {
+            // After the grace period, also wait until the proposals that other members have forwarded here are passed
+            // on.
             let is_over =
                 now_ms >= transferred_ms + SHUTDOWN_GRACE_MS && member.has_transferred_leadership();
             return (self.has_no_clients && (is_over || is_late)).then_some(ExitReason::Stopped);

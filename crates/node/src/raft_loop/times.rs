@@ -20,6 +20,8 @@ pub(crate) struct Times {
 }
 
 impl Times {
+    /// Creates the recorder. `shadow` is the running follower if the member is a shadow, whose copy may have been
+    /// behind its source since before this start.
     pub(crate) fn new(
         config: &Config,
         cluster_clock: ClusterClock,
@@ -59,6 +61,7 @@ impl Times {
                 time_ms: self.cluster_clock.now_ms(),
             },
             contact: match &self.shadow {
+                // A shadow leads its own cluster, but its data is only as current as its last catch-up with the source.
                 Some(shadow) => Contact::Follows(0, shadow.progress().complete_ms),
                 None => member.contact(),
             },

@@ -60,7 +60,8 @@ pub(crate) struct CompactionTimer {
 }
 
 impl CompactionTimer {
-    /// Runs one step of the compaction. Measures it unless it was blocked.
+    /// Runs one step of the compaction, and records its duration unless it was blocked. The first step visits the key
+    /// index, so it also counts as the index compaction.
     pub(crate) fn step(
         &mut self,
         job: &mut CompactionJob,
@@ -210,8 +211,9 @@ impl Metrics {
                 "etcd_snap_db_save_total_duration_seconds",
                 &shared.received_save,
             ),
-            // Alerts take these for the time that the disk needs. A whole flush does not compare with etcd's commit: it has
-            // up to ten times the rows, and also inserts them into the tree, which etcd does when it applies them.
+            // Both metrics get the duration of the sync alone, because alerts read them as disk latency. A whole flush
+            // is not comparable with etcd's commit: it has up to ten times the rows, and also inserts them into the
+            // tree.
             (
                 "etcd_disk_backend_commit_duration_seconds",
                 &shared.backend_sync,

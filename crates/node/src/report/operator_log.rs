@@ -318,6 +318,7 @@ impl OperatorLog {
             .text("local-member-id", self.member_id.to_string())
     }
 
+    /// Logs that the leader has changed from `before` to `leader`. The id 0 means no leader.
     fn log_leader_change(&self, before: u64, leader: u64, term: u64) {
         let own = self.member_id;
         let (from, to) = (MemberId(before), MemberId(leader));
@@ -394,6 +395,7 @@ impl OperatorLog {
         self.logger.write(&record);
     }
 
+    /// Logs a new cluster version, in etcd's two lines. `before` is empty if the cluster had none.
     fn log_cluster_version(&self, before: &str, version: &str) {
         let record = if before.is_empty() {
             self.cluster_record("set initial cluster version")

@@ -87,7 +87,8 @@ impl Serializer for Values {
     }
 }
 
-/// Returns the log lines of etcd's raft for a message of raft-rs.
+/// Returns the log lines of etcd's raft for a `message` of raft-rs with the key-value pairs `values`. One message may
+/// become no line or several. `own` is the ID of this member, with which etcd begins its lines.
 fn translate(own: MemberId, message: &str, values: &Values) -> Vec<String> {
     let value_of = |key| values.text(key);
     let term = value_of("term");

@@ -16,8 +16,8 @@ use crate::report::operator_log::{OperatorLog, without_patch_version};
 pub(crate) fn log_data_dir(config: &Config, logger: &Logger, opened: &Opened) {
     logger.write(&config.startup_record(!opened.is_new));
     if let Some(torn) = &opened.torn_tail {
-        // This is a warning, but only information in etcd: if the disk lost sectors after a sync, they look like a torn
-        // tail too.
+        // etcd logs this at the info level. Here it is a warning, because sectors that the disk has lost after a sync
+        // look like a torn tail too.
         logger.write(
             &Record::new(Level::Warn, "repaired WAL")
                 .text("path", torn.path.to_string_lossy())

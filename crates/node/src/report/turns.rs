@@ -30,7 +30,8 @@ impl TurnLog {
         }
     }
 
-    /// Records a turn that has just ended. `cause` describes its longest part.
+    /// Records in `turns` one iteration of an event loop, which has just `ended`. If `turns` finds that it must be
+    /// logged as too long, logs a warning with the CPU time used, and with `cause`, which describes its longest part.
     pub fn record(
         &mut self,
         turns: &Turns,

@@ -77,8 +77,9 @@ impl Applicant {
         list.members.iter().any(|m| self.is_at(&m.peer_ur_ls))
     }
 
-    /// Returns the reason to wait when no voter supports a rejoin: the usual start would bootstrap a second cluster,
-    /// because no list has a member at this applicant's URLs.
+    /// Returns the reason to wait if the usual start would bootstrap a second cluster: the flags describe a new
+    /// cluster, and no reply lists a member at this applicant's URLs. The caller asks this when no voter supports a
+    /// rejoin.
     pub(crate) fn reason_not_to_found(&self, replies: &[Reply]) -> Option<&'static str> {
         let has_place =
             |reply: &Reply| matches!(reply, Reply::Members(list) if self.has_place(list));
@@ -100,7 +101,8 @@ impl Applicant {
         !at_own_urls.any(may_have_voted)
     }
 
-    /// Returns its request to a voter. `token` is what it shows at its peer URLs.
+    /// Returns its request to a voter. `token` is the number with which it responds at its peer URLs, so that the voter
+    /// can verify them. `note` is the stored record of a rejoin that has already begun.
     #[must_use]
     pub(super) fn request(&self, token: u64, note: Option<&Note>) -> Request {
         Request {
@@ -114,6 +116,9 @@ impl Applicant {
 
     /// Returns the next step, given the replies of all members that the applicant knows, or that have contacted it
     /// during the `waited_ms` so far.
+    ///
+    /// It starts as usual only if nothing suggests that it has run before, or that it would bootstrap a second cluster.
+    /// Otherwise it asks the voters of the running cluster for an id, or waits until it finds one.
     #[must_use]
     pub(super) fn next_step(&self, replies: &[Reply], waited_ms: u64) -> Step {
         // A cluster counts as running once one of its members has started.
@@ -127,7 +132,7 @@ impl Applicant {
         let at_own_urls = Vec::from_iter(listed.filter(|member| self.is_at(&member.peer_ur_ls)));
         let is_listed = !at_own_urls.is_empty();
         if is_listed {
-            // An address may lead to another cluster by now.
+            // Ignore lists without this applicant: their sender's address may belong to another cluster by now.
             running.retain(|list| self.has_place(list));
         }
 
@@ -136,12 +141,14 @@ impl Applicant {
         let is_usual = if is_lost || must_add_itself {
             false
         } else if let Some(founder_id) = self.founder_id {
-            // A silent member may be the only one that has the data.
+            // The flags would bootstrap a cluster. That is safe only if all have replied, since a silent member may be
+            // the only one that has the data, and if any running cluster expects this applicant under its initial id.
             let have_all_replied = !replies.iter().any(|reply| matches!(reply, Reply::Silent));
             let is_expected = running.is_empty() || is_listed;
             let has_founder_id = at_own_urls.iter().all(|member| member.id == founder_id.0);
             have_all_replied && is_expected && has_founder_id
         } else {
+            // The flags would join a cluster. That needs a member list, unless there is nobody to ask for one.
             let has_list = replies
                 .iter()
                 .any(|reply| matches!(reply, Reply::Members(_)));

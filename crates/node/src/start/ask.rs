@@ -41,6 +41,7 @@ pub(crate) struct Asker<'a> {
 }
 
 impl<'a> Asker<'a> {
+    /// Creates an asker with a random token and its own runtime. It does not listen yet.
     pub(super) fn new(config: &'a Config, tls: &'a ClientTls) -> io::Result<Self> {
         let token = RandomState::new().hash_one(unix_time_ms());
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -73,7 +74,8 @@ impl<'a> Asker<'a> {
         )
     }
 
-    /// Waits for the lookups of the members with these URLs. Otherwise a slow resolver would make them all seem silent.
+    /// Resolves the host names of these members, each given by its peer URLs, and waits for the results. Otherwise a
+    /// slow resolver would make the requests time out, and all members would seem silent.
     pub(crate) fn prefetch_addresses<'m>(
         &self,
         members: impl IntoIterator<Item = &'m Vec<String>>,
@@ -98,7 +100,7 @@ impl<'a> Asker<'a> {
         self.responder.is_some()
     }
 
-    /// Responds on the listeners from now on.
+    /// Starts a thread that responds to other members on the listeners, with the answers that `show` sets.
     pub(super) fn listen(&mut self, listeners: Vec<Listener>) -> io::Result<()> {
         let responder = RuntimeThread::start("starting".to_owned())?;
         for listener in listeners {
@@ -174,8 +176,9 @@ impl<'a> Asker<'a> {
     }
 }
 
-/// Requests one member's list, and then its lineage summary. The list comes first, because a running member accepts the
-/// second request only with its cluster ID.
+/// Requests one member's list, and then exchanges `own_summary` for its lineage summary. The list comes first, because
+/// a running member accepts the second request only with its cluster ID. The summary is `None` if the member sends
+/// none.
 async fn ask(
     client: &PeerClient,
     mut sender: quorate_transport::Config,
@@ -200,7 +203,7 @@ async fn ask(
     match handshake.await {
         Ok(body) => (reply, decode_summary(&body)),
         Err(error) if error.is_unknown_topic() => (reply, None),
-        // It must not count as a member that sends no lineage summary.
+        // Count it as silent. A list without a summary would mean that it runs etcd or an earlier release.
         Err(_) => (Reply::Silent, None),
     }
 }

@@ -43,9 +43,11 @@ pub fn check(ctx: StartContext<'_>) -> Check {
 }
 
 impl Check {
-    /// Checks that the directory is writable and not in use, and then finds the plan of a start.
+    /// Checks the archive's settings, and that the directory is writable and not in use, and then finds the plan of a
+    /// start. A directory of etcd is checked even while etcd runs on it.
     fn run(&mut self, ctx: StartContext<'_>) -> Result<(), StartError> {
         let config = ctx.config;
+        // This only validates the settings.
         OpenArchive::open(config)?;
         let options = bootstrap_options(config, ctx.budgets, Start::Restart);
         let disk = Arc::new(PinnedDisk::default());
@@ -68,7 +70,9 @@ impl Check {
         self.decide(ctx, &dir, is_in_use)
     }
 
-    /// Runs the start up to its first step that would wait or write.
+    /// Runs the start's state machine up to its first step that would wait or write, and reports each plan. It queries
+    /// the other members, and simulates opening or converting the directory. If that fails in a way that a real start
+    /// would react to, it continues with the next plan. `is_in_use` is true if etcd is running on the directory.
     fn decide(
         &mut self,
         ctx: StartContext<'_>,
@@ -85,8 +89,10 @@ impl Check {
         );
         let asker = Asker::new(config, ctx.peer_tls).map_err(StartError::Runtime)?;
         let mut machine = StartMachine::default();
+        // The error of the previous plan. It is the result if the machine then gives up.
         let mut cause = None;
-        // The clock advances only while the others are asked, by the time for which a real start listens.
+        // The clock is simulated. Each round of queries advances it by the time for which a real start listens for
+        // peers, which is capped so that the first round does not use up the time for a repair.
         let mut elapsed_ms = 0;
         let listened_ms = (LISTEN_ELECTIONS * flags.election_ms).min(flags.repair_patience_ms - 1);
         loop {
@@ -169,7 +175,7 @@ impl Check {
         decision: &Decision,
         facts: &Facts,
     ) -> Result<(), StartError> {
-        // Opening would create the directory of the WAL before it finds this.
+        // Report the missing WAL here. Opening would first try to create the WAL's directory.
         if facts.content == Content::Database
             && decision.plan != Plan::Force
             && let Some(copy) = &facts.copy
@@ -225,7 +231,8 @@ impl Check {
         Ok(())
     }
 
-    /// Reports whether the etcd data directory can be converted.
+    /// Reports whether the etcd data directory can be converted. If etcd is running on it (`is_in_use`), a failed check
+    /// is retried, because the files may have changed while they were read.
     fn take_over(
         &mut self,
         ctx: StartContext<'_>,

@@ -23,8 +23,7 @@ const PERMISSION_BITS: u32 = 0o777;
 /// Largest number of names that are logged.
 const NAMES_MAX: usize = 20;
 
-/// Checks the names in the data directory, and logs its kind, unknown files and loose permissions. Releases the
-/// reserve if the disk is full.
+/// Checks the names in the data directory, and logs whether it has a member, any unknown files, and loose permissions.
 ///
 /// # Errors
 ///
@@ -75,10 +74,10 @@ fn names(dir: &Path) -> Result<Vec<String>, StartError> {
     }
 }
 
-/// Makes the checks of [`inspect`] without its effects.
+/// Makes the checks of [`inspect`] without logging anything.
 ///
 /// # Errors
-/// The same.
+/// The directory cannot be listed, or contains the files of etcd's v2 proxy.
 pub fn check_names(dir: &Path) -> Result<(), StartError> {
     let names = names(dir)?;
     let has = |name: &str| names.iter().any(|known| known == name);
@@ -128,7 +127,7 @@ fn loose_permission(path: &Path) -> Option<String> {
     })
 }
 
-/// Formats permissions as `ls` does.
+/// Formats permissions as `ls` does, after the file type character `kind`.
 fn mode_text(kind: char, mode: u32) -> String {
     let mut text = String::from(kind);
     let mut mask = 0o400;

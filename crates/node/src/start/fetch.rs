@@ -22,7 +22,7 @@ pub(super) struct Rows<'a> {
 }
 
 impl<'a> Rows<'a> {
-    /// Asks a member for its state.
+    /// Asks the member at `urls` to begin a transfer of its state to this member, whose ids are `own`.
     pub(super) fn open(
         asker: &'a Asker<'a>,
         own: Identity,
@@ -39,7 +39,8 @@ impl<'a> Rows<'a> {
             chunk: Bytes::new(),
         };
         if fault == Fault::Damage {
-            // An earlier release refuses this, and needs a majority of all voters.
+            // Reporting the damage lets the source leave this member out of the majority that must confirm its state.
+            // An earlier release refuses the request, and then needs a majority of all voters.
             let _ = rows.ask(Request::Damaged(own.member_id));
         }
         let transfer = rows.ask(Request::Open(own.member_id))?.try_get_u64();
@@ -47,6 +48,8 @@ impl<'a> Rows<'a> {
         Ok(rows)
     }
 
+    /// Sends a request to the source, and blocks until it responds. Opening a transfer gets a longer timeout, because
+    /// the source first compares its hash with the other voters.
     fn ask(&self, request: Request) -> Result<Bytes, Error> {
         let timeout = match request {
             Request::Chunk { .. } | Request::Damaged(_) => CHUNK_TIMEOUT,
@@ -61,6 +64,7 @@ impl<'a> Rows<'a> {
 }
 
 impl Read for Rows<'_> {
+    /// Reads from the current chunk, and fetches the next one when that is used up. An empty chunk ends the rows.
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         if self.chunk.is_empty() {
             let transfer = self.transfer;

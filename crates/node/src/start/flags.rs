@@ -100,7 +100,7 @@ impl FirstState {
 }
 
 impl Flags {
-    /// Reads the settings. Looks host names up for at most `lookup`.
+    /// Derives the settings of a start from the configuration. Spends at most `lookup` on resolving host names.
     pub(super) fn of(config: &Config, lookup: Duration) -> Self {
         let healing = config.healing();
         let joins = !healing.join.is_empty();
@@ -121,6 +121,7 @@ impl Flags {
         named.extend(healing.join.chunks(1).map(url_texts));
         let is_alone = initial.is_some_and(|initial| initial.members.len() == 1);
         let first_name = initial.and_then(|initial| initial.members.keys().next());
+        // `--follow-limit=N` applies `--follow-initial-cluster` only to the first N members by name.
         let is_within_limit = |initial: &InitialClusterConfig| {
             let earlier = initial.members.keys().filter(|name| **name < config.name);
             healing
@@ -191,7 +192,9 @@ impl Flags {
         Some(others.map(|(_, urls)| urls.clone()).collect())
     }
 
-    /// Returns the reason why a plan must not run with `--update-peer-urls`.
+    /// Returns the reason why a plan must not run with `--update-peer-urls`: it would bootstrap a new cluster, the data
+    /// belongs to another member, or the flags have inconsistent or old addresses. Returns `None` without that flag,
+    /// and once the move is complete.
     pub(super) fn reason_not_to_move(&self, facts: &Facts, plan: Plan) -> Option<String> {
         let listed = self.new_peer_urls.as_ref()?;
         let stored = stored_owner(facts);
@@ -244,9 +247,11 @@ impl Flags {
         Some(&unmoved.name)
     }
 
-    /// Returns false for peer URLs from before a move. They may lead to the cluster from which this one was cloned.
+    /// Returns true if the member with these peer URLs may be dialed. During a move to new URLs, only the listed ones
+    /// may be; after it, all but those from before the move, which may lead to the cluster from which this one was
+    /// cloned.
     ///
-    /// This is the rule of `PeerAddresses` for a start, which knows URLs but not the members behind them.
+    /// `PeerAddresses` has the same rule for a running member, which also knows the members behind the URLs.
     pub(super) fn may_dial(&self, facts: &Facts, urls: &Vec<String>) -> bool {
         if let Some(moved) = self.finished_move(facts) {
             return moved.old.values().all(|old| old != urls);

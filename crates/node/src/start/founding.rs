@@ -22,10 +22,13 @@ pub(super) fn restores(survey: Survey<'_>, has_archive: Option<bool>) -> bool {
     survey.flags.restores() && has_archive != Some(false) && is_new_cluster
 }
 
-/// Decides whether an empty member may bootstrap its cluster, or must wait because the first state should come from a
-/// backup. Returns its place, and the reason if it must wait. `has_archive` is `None` until the archive has been read.
+/// Decides whether an empty member may bootstrap its cluster (`Place::Free`), must first read the archive
+/// (`Place::NearArchive`), or must wait because the first state should come from a backup (`Place::Unclear`). The text
+/// is the reason to wait, or empty. `has_archive` is true if the archive has data, and `None` until it has been read.
 pub(super) fn place(survey: Survey<'_>, has_archive: Option<bool>) -> (Place, &'static str) {
     let flags = survey.flags;
+    // Nothing holds back a member that joins, that restores the backup itself, or whose cluster already has its first
+    // state.
     if flags.founding.is_none() || flags.restores() || is_founded(survey) {
         return (Place::Free, "");
     }

@@ -38,7 +38,8 @@ pub struct StartMachine {
 }
 
 impl StartMachine {
-    /// Returns the next decision, and its first step.
+    /// Returns the next decision, and its first step. If that plan needs the WAL, and the last read has skipped it,
+    /// this reads the directory again and decides anew.
     ///
     /// `read` returns the flags and the facts about the directory. It is called if the files may have changed. With the argument
     /// true it may skip the WAL, which is faster, and suffices for an ordinary restart.
@@ -54,7 +55,7 @@ impl StartMachine {
             (self.flags, self.facts) = read_for_start(self.planner.last(), &mut read)?;
             self.is_current = true;
         }
-        // The read may have waited for another process.
+        // Read the clock only now, because `read` may have waited a long time for another process.
         let now = now();
         self.unix_ms = now.unix_ms;
         let mut decision = self.planner.decide(&self.flags, &self.facts, now);
@@ -145,8 +146,10 @@ impl StartMachine {
         self.facts.loss.as_ref().unwrap_or(&self.cause)
     }
 
-    /// Records the failure of a start or a run, so that the next decision reacts to it. `peers` has the peer URLs of
-    /// the members if it has ended a run.
+    /// Records the failure of a start or a run, so that the next decision reacts to it. `cause` is its error message.
+    ///
+    /// After a run, `peers` has the peer URLs of each member of the cluster. The next start queries them too, since the
+    /// files may no longer be readable.
     pub fn handle_failure(
         &mut self,
         kind: LastFailure,
@@ -161,11 +164,12 @@ impl StartMachine {
         self.is_current = false;
     }
 
-    /// Takes the error of a step.
+    /// Classifies and records the error of a step, so that the next decision reacts to it.
     pub fn handle_error(&mut self, error: &StartError) {
         let kind = LastFailure::of_start(error, &self.facts.repairs, self.planner.has_run());
         match error {
-            // A WAL that does not open may also be readable later, unlike one that the peers have proven incomplete.
+            // A file that does not open may be readable later, so opening is retried. A loss that the peers have proven
+            // is permanent.
             StartError::Open(_) => self.planner.fail_to_open(kind),
             _ => self.planner.fail(kind, []),
         }
@@ -173,12 +177,14 @@ impl StartMachine {
         self.is_current = false;
     }
 
-    /// Returns true if the refusal of a `plan` prints the revision, and the next decision has a more exact one.
+    /// If `plan` is the refusal whose message prints this member's revision, adds the writes in the WAL to that
+    /// revision. Returns true if it has changed: the caller must then decide again to get the corrected message.
     pub(super) fn complete_revision(&mut self, dir: &DataDir, plan: Plan) -> bool {
         plan == Plan::Refuse(Refusal::AnotherHistory) && dir.complete_revision(&mut self.facts)
     }
 
-    /// Completes a [`Step::Wait`] after the pause.
+    /// Completes a [`Step::Wait`] after the pause. The next decision queries the peers again, and also reads the
+    /// directory again if another attempt to open it is due, or if it may have changed.
     pub fn handle_pause(&mut self) -> Step {
         self.planner.ask_again();
         if self.planner.reopen_if_due() {
@@ -212,7 +218,9 @@ impl StartMachine {
         Step::Poll
     }
 
-    /// Completes a [`Step::AskVoters`] or a [`Step::Enrol`].
+    /// Completes a [`Step::AskVoters`] or a [`Step::Enrol`] with the cluster's answer. If the old ID is about to be
+    /// removed, that is stored before the voters are asked again. Once a rejoin has a new ID, the old files are moved
+    /// aside, and the next step opens the directory.
     ///
     /// # Errors
     /// The directory cannot be changed.
@@ -250,7 +258,11 @@ impl StartMachine {
         })
     }
 
-    /// Carries out a [`Step::FetchState`] with the rows that `fetch` gets from the source. Also returns their index, or the failure.
+    /// Carries out a [`Step::FetchState`] with the rows that `fetch` gets from the source. Returns the next step, and
+    /// for the driver's log, the index of the received state or the failure.
+    ///
+    /// After a success, the start begins anew. If the WAL turns out to be damaged too, the member needs a new ID. After
+    /// any other failure, it waits and tries the next source.
     pub fn repair<R: Read>(
         &mut self,
         dir: &mut DataDir,
@@ -289,10 +301,10 @@ impl StartMachine {
         (step, result)
     }
 
-    /// Carries out a [`Step::Convert`].
+    /// Carries out a [`Step::Convert`]: releases the lock, because `convert` replaces the files, and runs it.
     ///
     /// # Errors
-    /// Those of `convert`, or files of etcd are left.
+    /// Those of `convert`, or the directory still needs a conversion afterwards.
     pub fn convert(
         &mut self,
         dir: &mut DataDir,
@@ -310,6 +322,7 @@ impl StartMachine {
     }
 
     /// Carries out a [`Step::FetchBackup`]. `fetch` runs the restore on a snapshot, and returns false if the archive is empty.
+    /// If an earlier restore was interrupted in its last step, this only finishes that one.
     ///
     /// # Errors
     /// Those of `fetch`, or the directory cannot be changed.
@@ -337,7 +350,8 @@ impl StartMachine {
         files::accept_first_snapshot(dir, record).map(|()| self.read_again())
     }
 
-    /// Carries out a [`Step::Write`].
+    /// Carries out a [`Step::Write`]: the `plan` of a decision that needs only the data directory. Returns the step
+    /// that leads to the next decision.
     ///
     /// # Errors
     /// The directory cannot be changed.
@@ -375,6 +389,7 @@ impl StartMachine {
         }
     }
 
+    /// Stores the last failure as evidence that this member has lost data, so that it never votes under its ID again.
     fn note_loss(&mut self, dir: &DataDir) -> Result<Step, StartError> {
         if let Some(copy) = &self.facts.copy {
             let evidence = format!("{}: {LOSS_ADVICE}", self.cause);
@@ -395,7 +410,7 @@ impl StartMachine {
         let founder = self.flags.founding.as_ref().and_then(Start::identity);
         match files::install(dir, own, founder, record, self.unix_ms) {
             Ok(()) => {}
-            // The old copy may be the last one, and must be able to serve.
+            // The unusable snapshot has been removed. The old copy may be the only one left, so it must go on serving.
             Err(error) if self.facts.content != Content::Empty && !files::has_snapshot(dir) => {
                 tracing::error!(%error, "cannot install the source's snapshot; the shadow keeps its old copy");
             }
@@ -407,6 +422,9 @@ impl StartMachine {
     }
 
     /// Carries out a [`Step::Open`] on `disk`. The driver calls [`Self::handle_run`] if the member then runs.
+    ///
+    /// A survivor that forces a new cluster also takes the peer URLs of its flags. Afterwards, this records which
+    /// one-time flags have taken effect, and the state of a move to new peer URLs.
     ///
     /// # Errors
     /// Those of [`DataDir::open`].
@@ -421,7 +439,7 @@ impl StartMachine {
         let is_forced = plan == Plan::Force;
         let joins = matches!(start, Start::Join { .. });
         let (mut opened, mut lineage) = dir.open(disk, start, is_forced, restore)?;
-        // A restart needs no peer URL in its flags, so the default says nothing about the address.
+        // A restart does not need peer URLs in its flags, so the default URL must not replace the stored ones.
         let urls = &self.flags.peer_urls;
         if is_forced && self.flags.is_survivor() && *urls != [PLACEHOLDER_PEER_URL] {
             update_peer_urls(&mut opened, urls)?;

@@ -137,8 +137,9 @@ impl Planner {
         self.has_run
     }
 
-    /// Records a failure, with the members' peer URLs if it has ended a run. A failure of a forced start is always
-    /// fatal, because the other members may have continued the lineage that it leaves.
+    /// Records a failure, and begins a new attempt. After a run, `peers` has the peer URLs of each member, which later
+    /// starts query. A failure of a forced start is always fatal, because the other members may have continued the
+    /// lineage that it leaves.
     pub(super) fn fail(&mut self, last: LastFailure, peers: impl IntoIterator<Item = Vec<String>>) {
         self.last = if self.is_forcing {
             LastFailure::Fatal
@@ -164,7 +165,8 @@ impl Planner {
         }
     }
 
-    /// Makes the next decisions those of an ordinary start, if another attempt to open the files is due. Returns true if it is.
+    /// If another attempt to open the files is due, puts the last failure aside, so that the next decisions are those
+    /// of an ordinary start. Returns true if it was due.
     pub(super) fn reopen_if_due(&mut self) -> bool {
         let is_due = self.attempt.reopening == Reopening::Due;
         if is_due {
@@ -234,7 +236,7 @@ impl Planner {
         self.ask_again();
     }
 
-    /// Carries out a [`Plan::GiveUpRepair`].
+    /// Carries out a [`Plan::GiveUpRepair`]: a member that can run with its damage starts again, and any other exits.
     pub(super) fn give_up_repair(&mut self) {
         match self.last {
             LastFailure::BearableDamage => self.begin_again(),
@@ -269,7 +271,8 @@ impl Planner {
             && !Self::has_new_survivor(flags, facts)
     }
 
-    /// Returns the lineage summary that the member tells while it starts.
+    /// Returns the lineage summary that the member sends to its peers while it starts; `None` if it has no data. It
+    /// says that the member may not vote if it needs a new ID.
     pub(super) fn summary(&self, facts: &Facts) -> Option<LineageSummary> {
         let copy = facts.copy.as_ref()?;
         let mut summary = copy.summary.clone();
@@ -331,6 +334,8 @@ impl Planner {
     /// Sums up the flags, the files, the last failure and the peers' answers as a [`Situation`], looks up its plan in
     /// the startup table, and adds the details that the plan needs.
     pub(super) fn decide(&mut self, flags: &Flags, facts: &Facts, now: Now) -> Decision {
+        // These flags show that an operator has directed the member to a cluster, so it may add itself there. That
+        // stays so for the rest of the process.
         let has_survivor_but_no_data = flags.survivor.is_some() && facts.copy.is_none();
         if flags.set_aside.is_some()
             || Self::has_new_survivor(flags, facts)
@@ -340,6 +345,7 @@ impl Planner {
         }
         let since_ms = *self.attempt.since_ms.get_or_insert(now.ms);
         let waited_ms = now.ms - since_ms;
+        // Advance the timer for the next attempt to open files that have failed to open.
         self.attempt.reopening = match self.attempt.reopening {
             Reopening::Failed => Reopening::At(now.ms + REOPEN_ELECTIONS * flags.election_ms),
             Reopening::At(due_ms) if now.ms >= due_ms => Reopening::Due,
@@ -352,6 +358,7 @@ impl Planner {
             answers: answers.unwrap_or_default(),
         };
         let is_named = self.is_named(flags, facts);
+        // True for an ordinary first attempt: nothing has failed, and no flag chooses between lineages.
         let is_first = self.last == LastFailure::Nothing
             && facts.loss.is_none()
             && !is_named
@@ -375,6 +382,7 @@ impl Planner {
             shadow: Shadowing::of(flags, facts),
         };
         let row = decide(&situation);
+        // True if a wait or an exit is about getting an ID in the cluster, so that `wait_reason` explains it.
         let is_about_place = situation.seeks_place()
             && !situation.needs_repair()
             && situation.force != Force::Listening;
@@ -408,6 +416,7 @@ impl Planner {
             start,
             leader_within_ms: needs_leader.then_some(SURVIVOR_ELECTIONS * flags.election_ms),
         };
+        // Remember for later decisions that this start is forced, and that a removed member is adding itself again.
         self.is_forcing = row.plan == Plan::Force;
         if place == Place::Wanted && facts.copy.is_some() {
             self.attempt.is_wanted = true;
@@ -415,8 +424,9 @@ impl Planner {
         decision
     }
 
-    /// Returns true if the WAL may have committed entries that a source lacks. After a divergence, equal summaries prove nothing:
-    /// a member that does not know the beginning of its history can mix with another one, and then takes that one's beginning.
+    /// Returns true if the WAL may have committed entries that a source lacks. After a divergence, matching lineages
+    /// prove nothing: a member that does not know the origin of its lineage can mix with another cluster, and adopts
+    /// that origin.
     fn may_differ_from(&self, survey: Survey<'_>, source: &Answer) -> bool {
         self.last == LastFailure::Divergence || !survey.is_in_line_with(source)
     }
@@ -435,7 +445,9 @@ impl Planner {
         flags.is_survivor() && (is_unused || self.last == LastFailure::NoLeader)
     }
 
-    /// Returns the effect that `--force-new-cluster` or `--survivor` has on this start.
+    /// Returns the effect that `--force-new-cluster` or `--survivor` has on this start. The survivor continues alone
+    /// only if it finds neither a leader nor a quorum that elects one, no peer has more data, and it has listened for
+    /// long enough (`waited_ms`).
     fn force(&self, survey: Survey<'_>, waited_ms: u64) -> Force {
         let Survey { flags, facts, .. } = survey;
         if flags.forces && !self.has_run && !facts.forced.has_joined_with_flag {
@@ -465,7 +477,8 @@ impl Planner {
         }
     }
 
-    /// Returns the state of a repair, and the source whose turn it is.
+    /// Returns the state of a repair after `waited_ms`, and with `Repair::Source`, the member to copy from. A source
+    /// must be a stored voter that is running, has not failed permanently, and does not have another lineage.
     fn repair<'a>(
         &self,
         survey: Survey<'a>,
@@ -475,6 +488,7 @@ impl Planner {
         let Survey { flags, facts, .. } = survey;
         let attempt = &self.attempt;
         let known_sources = match flags.moving_peers(facts) {
+            // During a move to new peer URLs, the stored ones must not be dialed.
             Some(peers) if !facts.sources.is_empty() => Vec::from_iter(peers),
             _ => facts.sources.clone(),
         };
@@ -513,6 +527,7 @@ impl Planner {
         )
     }
 
+    /// Describes this member as one that has no usable data, and looks for a place in its cluster.
     fn applicant(&self, flags: &Flags, facts: &Facts) -> Applicant {
         let founder = flags.founding.as_ref().and_then(Start::identity);
         Applicant {

@@ -4,7 +4,8 @@ use std::path::Path;
 
 use crate::config::Config;
 
-/// Checks that the member may start here.
+/// Refuses the first start on the etcd directory of RKE2 or k3s, unless `--allow-rke2` is set. A directory that already
+/// has Quorate's database always passes.
 ///
 /// # Errors
 /// The reason why it must not.

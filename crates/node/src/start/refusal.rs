@@ -6,7 +6,7 @@ use super::survey::Survey;
 use crate::data_dir::{Content, REPLACED_FILE, notes};
 
 /// Returns the error message for a refused start. It is empty for invalid flags, whose message the caller has.
-/// `is_first` is passed to [`Survey::rival`].
+/// `is_first` is true for an ordinary first attempt to start, and affects which peer counts as the [`Survey::rival`].
 pub(super) fn describe(refusal: Refusal, survey: Survey<'_>, is_first: bool) -> String {
     let Survey { flags, facts, .. } = survey;
     match refusal {
@@ -72,7 +72,7 @@ pub(super) fn describe(refusal: Refusal, survey: Survey<'_>, is_first: bool) -> 
 }
 
 /// Describes this member's lineage and its cluster's, with the flags that keep either one. Returns `None` if they do
-/// not conflict.
+/// not conflict. `is_first` is as in `describe`.
 fn describe_both_lineages(survey: Survey<'_>, is_first: bool) -> Option<String> {
     let copy = survey.facts.copy.as_ref()?;
     let (answer, rival) = survey.rival(is_first)?;

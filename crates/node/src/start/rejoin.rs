@@ -43,6 +43,7 @@ pub(crate) fn ask_voters(asker: &Asker<'_>, voters: &[Voter], request: &Request)
                 members,
             }) => {
                 let cluster_id = ClusterId(header.cluster_id);
+                // The ID 0 means that the voter will replace the old member, which is then the only one in the list.
                 let old = members.first().map(|old| MemberId(old.id));
                 return match MemberId(header.member_id) {
                     MemberId(0) => {

@@ -37,7 +37,9 @@ impl RepairError {
     }
 }
 
-/// Replaces the database of a stopped member with the state of a majority, and returns its index. The next start installs it.
+/// Replaces the database of a stopped member with the state that `fetch` gets from a source, and returns that state's
+/// index. The next start installs it. Records the repair with its `fault`, the error text `cause`, and the time
+/// `unix_ms`.
 pub(crate) fn run<R: Read>(
     dir: &mut DataDir,
     facts: &Facts,
@@ -58,6 +60,8 @@ pub(crate) fn run<R: Read>(
     )?;
     let mut repairs = facts.repairs.clone();
     repairs.add(fault, cause, unix_ms);
+    // Record how far the old state may have reached. After a divergence, the backup distrusts this member's base
+    // snapshots up to that index.
     let old_index = facts.copy.as_ref().map(|copy| copy.longest().index);
     repairs.set_last_index(old_index.unwrap_or(0).max(index));
     dir.note_repairs(&repairs);
@@ -78,6 +82,6 @@ pub(crate) fn give_up(dir: &DataDir, facts: &Facts, fault: Fault, last_error: &s
         format!("no other member has sent a state that a majority confirms: {last_error}")
     };
     tracing::error!(error, "cannot repair this member");
-    // Without the note, the next attempt only comes earlier.
+    // The note keeps a running member from stopping for another repair soon. Without it, that only happens earlier.
     let _ = notes::write(&**dir.disk(), dir.path(), notes::REPAIR_FAILED, &unix_ms);
 }

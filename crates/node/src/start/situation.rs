@@ -268,7 +268,8 @@ impl Shadowing {
 }
 
 impl LastFailure {
-    /// Classifies the error of a start. A full disk ends the first one, so that the operator sees it.
+    /// Classifies the error of a start. A full disk is fatal unless a member `has_run` in this process, so that the
+    /// operator sees it at once. `repairs` has the IDs that the member has left in earlier rejoins.
     #[must_use]
     pub fn of_start(error: &StartError, repairs: &Repairs, has_run: bool) -> Self {
         match error {
@@ -298,6 +299,7 @@ impl LastFailure {
     }
 
     /// Classifies the failure of a member that has run. `is_damaged` is true if a read of its database has failed.
+    /// `has_room` is false if its disk is full, which also rules out a repair.
     #[must_use]
     pub fn of_failure(failure: &Failure, is_damaged: bool, has_room: bool) -> Self {
         // After a write has failed for lack of space, later writes and reads of the database fail without naming that

@@ -131,7 +131,7 @@ impl Starter {
     /// The reason why the member ends.
     pub fn open(&mut self, ctx: StartContext<'_>, host: &mut dyn Host) -> Result<OpenedDir, Stop> {
         let config = ctx.config;
-        // Only a supervisor or an operator may start the member on whatever directory is at that path now.
+        // The path may now lead to another directory, or to none. An automatic restart must not run on that.
         let has_lost_dir = self
             .last_disk
             .take()
@@ -142,6 +142,7 @@ impl Starter {
                 config.data_dir.display()
             ))));
         }
+        // This only validates the backup's settings, before anything is changed.
         OpenArchive::open(config).map_err(Stop::Start)?;
         let asker =
             Asker::new(config, ctx.peer_tls).map_err(|e| Stop::Start(StartError::Runtime(e)))?;
@@ -160,7 +161,8 @@ impl Starter {
         round.run()
     }
 
-    /// Takes in the end of a member that has run. Returns the reason if that is final, and `None` if [`Self::open`] comes next.
+    /// Records why a running member has ended. Returns the reason if that is final, and `None` if the caller should
+    /// call [`Self::open`] again. `has_served` is true if the member had begun to serve clients.
     pub fn handle_exit(
         &mut self,
         reason: ExitReason,
@@ -174,7 +176,7 @@ impl Starter {
                     backend.read_failure().is_some() || backend.known_damage().is_some();
                 LastFailure::of_failure(failure, is_damaged, handles.view.disk_room() > 0)
             }
-            // Its files may be those of an earlier id.
+            // The files may belong to an earlier ID of this member, so it may still be able to rejoin.
             ExitReason::Removed if !has_served => LastFailure::Removed,
             ExitReason::Removed => LastFailure::Dismissed,
             ExitReason::Stopped => LastFailure::Fatal,
@@ -187,29 +189,34 @@ impl Starter {
         )
     }
 
-    /// Does the same for a member whose directory was open, and that did not start all the same.
+    /// Records that the member has failed to start after its directory was opened. The result is as for `handle_exit`.
+    /// `has_run` is true if the member has run before in this process.
     pub fn handle_failed_start(&mut self, error: StartError, has_run: bool) -> Option<Stop> {
         let last = LastFailure::of_start(&error, &Default::default(), has_run);
         self.fail(last, Stop::Start(error), [])
     }
 
-    /// Passes a failure to the state machine. Returns `cause` if the failure is final.
+    /// Passes a failure to the state machine, which chooses the next plan by its `kind`. `cause` is the error to exit
+    /// with. It is returned if the failure is final, and is otherwise kept in case the recovery fails.
+    ///
+    /// `member_urls` has the peer URLs of each member that the ended run knew, or is empty after a failed start. The
+    /// next start queries these members, since its own files may no longer be readable.
     fn fail(
         &mut self,
-        last: LastFailure,
+        kind: LastFailure,
         cause: Stop,
-        peers: impl IntoIterator<Item = Vec<String>>,
+        member_urls: impl IntoIterator<Item = Vec<String>>,
     ) -> Option<Stop> {
         let text = match &cause {
             Stop::Start(error) => error.to_string(),
             Stop::Exit(ExitReason::Fatal(failure)) => failure.to_string(),
             Stop::Exit(_) => "the member has been permanently removed from the cluster".to_owned(),
         };
-        self.machine.handle_failure(last, text, peers);
+        self.machine.handle_failure(kind, text, member_urls);
         self.keep_cause(cause)
     }
 
-    /// Keeps the failure that the machine has just got, or returns it if it is final.
+    /// Returns `cause` if the state machine has classified that failure as fatal. Otherwise stores it for a later exit.
     fn keep_cause(&mut self, cause: Stop) -> Option<Stop> {
         self.cause = Some(cause);
         self.cause
@@ -240,7 +247,8 @@ impl Round<'_> {
                 .inspect_err(|error| tracing::error!(%error, "bootstrap failed"))
                 .map_err(Stop::Start)?;
             self.log(&decision);
-            // A member that was removed ends anyway, and must still report why.
+            // A member that was removed while serving is about to exit anyway. It ignores a stop request, so that it
+            // can still report why.
             let is_ending = self.starter.machine.last_failure() == LastFailure::Dismissed;
             let may_continue = self.host.announce(decision.plan, decision.reason);
             if !may_continue && !is_ending {
@@ -285,17 +293,20 @@ impl Round<'_> {
         }
     }
 
+    /// Logs a new `reason` to wait, reports it to the host, and sleeps for `PAUSE`. Returns the next step.
     fn wait(&mut self, reason: &str) -> Step {
         if !reason.is_empty() && self.starter.is_news(reason) {
             tracing::warn!(reason, "this member waits for its cluster");
         }
+        // A stop request is noticed when the next decision is announced.
         self.host.announce(Plan::Wait, reason);
         std::thread::sleep(PAUSE);
         self.starter.machine.handle_pause()
     }
 }
 
-/// Returns the time for which the names of the initial cluster are looked up. A member with a log ignores them, as in etcd.
+/// Returns how long to wait for the host names in `--initial-cluster` to resolve. Only a first start needs them. A
+/// member with a WAL ignores that flag, as in etcd, so it does not wait.
 pub(super) fn lookup_time(disk: &dyn Disk, config: &Config, facts: &Facts) -> Duration {
     let has_log = || quorate_wal::Wal::exists(disk, &config.wal_dir()).unwrap_or(true);
     match facts.content {

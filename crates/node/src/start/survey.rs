@@ -235,6 +235,8 @@ impl<'a> Survey<'a> {
             && self.is_apart_from(answer)
     }
 
+    /// Sums up the peers' answers for the startup table: one was restored from a backup and awaits this member, one has
+    /// a leader, or none has. A peer that sends no lineage summary counts as having a leader if it has ever had one.
     pub(super) fn others(self) -> Others {
         if self.restored_start().is_some() {
             Others::Restored
@@ -295,6 +297,7 @@ impl<'a> Survey<'a> {
             self.summaries()
                 .filter(|(_, summary)| summary.history.is_restored()),
         );
+        // A peer that is still starting sends no list. It waits for this member if it has never had a leader.
         let awaits_this_member =
             |(answer, summary): &(&Answer, &LineageSummary)| match answer.list() {
                 Some(list) => list
@@ -348,7 +351,8 @@ impl<'a> Survey<'a> {
         })
     }
 
-    /// Returns the relation of this member's whole log to the lineage of another member.
+    /// Returns the relation of this member's whole log to the lineage of another member. It is `Another` only if their
+    /// committed entries conflict, and `Unknown` if either lineage is unavailable.
     pub(super) fn relation_to(self, answer: &Answer) -> Relation {
         let Some((copy, summary)) = self.copy().zip(answer.summary.as_ref()) else {
             return Relation::Unknown;
@@ -383,7 +387,7 @@ impl<'a> Survey<'a> {
     }
 
     /// Compares this member's lineage with that of the cluster, or of the `source` of a repair if there is one. A
-    /// conflict with the cluster takes precedence.
+    /// conflict with the cluster takes precedence. `is_first` is as in `rival`.
     pub(super) fn history_match_with(
         self,
         source: Option<&Answer>,
@@ -406,7 +410,8 @@ impl<'a> Survey<'a> {
         }
     }
 
-    /// Compares this member's lineage with those of the peers that have a leader.
+    /// Compares this member's lineage with those of the peers that have a leader. Without a `rival`, to which
+    /// `is_first` is passed, a member that has no client data always counts as contained.
     fn history_match(self, is_first: bool) -> HistoryMatch {
         if let Some(copy) = self.copy()
             && let Some((_, rival)) = self.rival(is_first)
@@ -447,6 +452,8 @@ impl<'a> Survey<'a> {
         let own = &copy.summary;
         let can_vote = |answer: &Answer, id: u64| {
             let Some(summary) = &answer.summary else {
+                // A running member of etcd or of an earlier release sends no summary, and is assumed to be able to
+                // vote.
                 return answer.is_untold();
             };
             let is_expected_member =

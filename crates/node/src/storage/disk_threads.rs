@@ -89,7 +89,8 @@ pub(crate) struct DiskThreadOptions {
 }
 
 impl DiskThreads {
-    /// Starts the threads.
+    /// Starts the threads that the module doc lists. The one for defragmentations and the watch of the free space run
+    /// only if `options.extras` enables them.
     ///
     /// # Errors
     /// Returns an error if the system cannot start a thread.
@@ -113,6 +114,7 @@ impl DiskThreads {
             wal_dir: wal.dir().to_owned(),
         };
         if !options.extras.guards_disk {
+            // Remove the reserve files that an earlier run may have left.
             disk.release();
         }
         let space = SpaceWatch::new(disk, handles.clone());
@@ -138,6 +140,7 @@ impl DiskThreads {
         let settings = options.clone();
         let meters = metrics.clone();
         let member = handles.clone();
+        // Tells the defragment thread that a compaction has ended, with the size in use before it.
         let (compacted, compactions) = sync_channel(1);
         threads.spawn(tasks::BACKEND, move || {
             run_backend(
@@ -205,7 +208,8 @@ fn watch_host(
     }
 }
 
-/// Starts the thread for long writes, which ends when the result is dropped.
+/// Starts the thread that applies requests which touch many keys, so that they do not block the raft loop. Their time
+/// counts as that loop's, and their results go to `queue`. The thread ends when the returned sender is dropped.
 fn start_long_writes(
     threads: &Workers,
     queue: Queue,
@@ -235,8 +239,11 @@ fn start_lists(threads: &Workers, queue: Queue) -> std::io::Result<SyncSender<Li
     Ok(sender)
 }
 
-/// Runs flushes and compactions until it is stopped, and reports their end to `queue`. Flushes come before steps of a
-/// compaction, so that a long compaction never delays a flush. `compacted` wakes the defragment thread.
+/// Runs flushes and compactions until it is stopped, and reports their end to `queue`. Also trims the caches
+/// periodically.
+///
+/// A compaction runs in steps, and commands are handled between them, so that it never delays a flush for long. At its
+/// end, `compacted` wakes the defragment thread with the size in use before the compaction.
 fn run_backend(
     commands: &Receiver<BackendCommand>,
     handles: &Handles,
@@ -273,6 +280,7 @@ fn run_backend(
             }
             Ok(BackendCommand::Compact(mut job)) => {
                 peak_bytes = handles.live.backend().sizes().in_use_bytes;
+                // The hash needs all values from the disk, so a large database gets one only if members compare it.
                 if peak_bytes > HASHED_BYTES_MAX && !options.compares_hashes {
                     job.skip_hash();
                 }
@@ -356,6 +364,7 @@ fn run_background_jobs(
         match job.step() {
             Ok(PrepareStep::More(job)) => preparing = Some(job),
             Ok(PrepareStep::Done(segment)) => {
+                // If the queue is full, the WAL creates its next segment when it needs it.
                 let _ = wal_commands.try_send(WalCommand::Prepared(segment));
             }
             Err(error) => tracing::warn!(%error, "failed to prepare the next WAL segment"),

@@ -87,7 +87,8 @@ impl Feeds {
         )
     }
 
-    /// Opens a feed of the entries from `first` on, as [`Member::open_feed`] does. Waits for the raft loop.
+    /// Opens a feed of the entries from `first` on, and waits for the raft loop to confirm it. The member keeps up to
+    /// `lag_bytes_max` of its log for the feed; see [`Member::open_feed`].
     ///
     /// # Errors
     /// [`FeedError::TooMany`], [`FeedError::Stopped`].
@@ -124,6 +125,7 @@ impl Feed {
     /// # Errors
     /// See [`FeedError`]. No entry is skipped after an error.
     pub fn read(&mut self, timeout: Duration) -> Result<Vec<CommittedEntry>, FeedError> {
+        // A request that has timed out is still open, so the next call waits for the same reply.
         if !self.is_requested {
             self.is_requested = true;
             self.feeds.send(Command::Request(self.id, self.next));

@@ -66,7 +66,9 @@ impl Restore {
         self.run(Some(REVISION_BUMP), || Ok(file.to_owned()))
     }
 
-    /// Restores the snapshot file whose path `prepare` returns. That may write it into [`Self::temp`].
+    /// Restores the snapshot file whose path `prepare` returns; `prepare` may write that file into [`Self::temp`]. The
+    /// files are built there too, and then moved into place. `bump_revision` is the number by which to raise the
+    /// revision, if any.
     pub(crate) fn run(
         &self,
         bump_revision: Option<u64>,
@@ -96,7 +98,8 @@ impl Restore {
         self.move_into_place().map_err(|error| self.failure(&error))
     }
 
-    /// Removes the temporary files of a restore that a crash has ended.
+    /// Removes the files of a restore that a crash has interrupted: the temporary directory, and the `.tmp` files in a
+    /// separate WAL directory.
     fn remove_leftovers(&self) {
         let _ = remove_tree(&*self.disk, &self.temp);
         let Some(wal_dir) = &self.member.wal_dir else {
@@ -110,8 +113,9 @@ impl Restore {
         }
     }
 
-    /// Moves the files, and the database last. Until then, a start finds the restore unfinished. The directories stay, because they
-    /// may be mount points.
+    /// Moves the restored files into the data directory, marks it as the start of a new history, and removes the
+    /// temporary directory. The database moves last, so a start after a crash before that finds the restore unfinished.
+    /// Files are moved one by one, because the target directories may be mount points.
     fn move_into_place(&self) -> io::Result<()> {
         let restored = self.temp.join("data");
         for dir in [SNAP_DIR, DEFAULT_WAL_DIR] {

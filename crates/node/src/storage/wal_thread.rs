@@ -75,7 +75,8 @@ impl WalWriter {
         self.wal.closed_segments().map(Path::to_owned).collect()
     }
 
-    /// Writes and syncs the batches, and records how long that took.
+    /// Writes and syncs the batches. Records how long that took, for the stall statistics, for the throttles of
+    /// background work, and for the decision about the next inline append.
     fn append(&mut self, batches: &[Batch]) -> Result<Synced, Failure> {
         let started = Instant::now();
         self.insight.stalls.begin_sync(started);
@@ -87,7 +88,8 @@ impl WalWriter {
         result.map_err(Failure::WriteLog)
     }
 
-    /// Removes old segments, and leaves it to another thread to free their space.
+    /// Removes the segments whose entries up to `index` a snapshot covers, and leaves it to another thread to free
+    /// their space.
     fn release_to(&mut self, index: u64) -> Result<(), quorate_wal::Error> {
         let mut files = Vec::new();
         self.wal.release_to_with(index, &mut |disk, path| {
@@ -208,15 +210,16 @@ fn bytes_of(batches: &[Batch]) -> usize {
     entries.map(|e| e.data.len()).sum()
 }
 
-/// Runs the WAL thread, with group commit. If nothing else waits, it syncs a batch at once. Batches that arrive during
-/// a sync are in the next one.
+/// Runs the WAL thread, with group commit. Each round takes all waiting commands, up to `MAX_GROUP_COMMIT_BYTES`,
+/// appends their batches with one sync, and reports that to `queue`. Then it removes released segments, and has the
+/// next one preallocated. Returns after a `Stop`, or after it has reported a failure.
 pub(crate) fn run_wal_thread(
     writer: &Mutex<WalWriter>,
     commands: &Receiver<WalCommand>,
     queue: &Queue,
 ) {
     let mut batches = Vec::new();
-    // This is the next command, if it was taken from the queue already.
+    // A command that was already received while checking whether the channel is empty.
     let mut next_command = None;
     while let Some(first) = next_command.take().or_else(|| commands.recv().ok()) {
         let mut next = Some(first);

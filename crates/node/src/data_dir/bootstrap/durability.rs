@@ -11,7 +11,8 @@ use quorate_disk::{Disk, OpenMode};
 use super::{Error, Options, disk_error};
 use crate::data_dir::notes;
 
-/// Syncs the files that decide a start, the member's directories, and all directories above them.
+/// Syncs the small files in `member` that determine how the member starts, the `.snap` files, the member's directories,
+/// and all directories above them. Files and parent directories that this process may not access are skipped.
 pub(super) fn sync_names_and_notes(disk: &dyn Disk, options: &Options) -> Result<(), Error> {
     let notes = notes::DECISIVE.map(|name| options.data_dir.join("member").join(name));
     for path in notes.iter().chain([&new_history_path(&options.data_dir)]) {
@@ -44,7 +45,7 @@ pub(super) fn sync_names_and_notes(disk: &dyn Disk, options: &Options) -> Result
     Ok(())
 }
 
-/// Syncs a file, unless it is missing or belongs to another user. A start then has not read it either.
+/// Syncs a file, unless it is missing or this process may not open it. The start cannot have read such a file either.
 fn sync_file(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
     match disk.open(path, OpenMode::Read) {
         Ok(file) => file.sync_all().map_err(disk_error("sync", path)),

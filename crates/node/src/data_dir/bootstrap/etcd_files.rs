@@ -35,7 +35,8 @@ fn conversion_options(options: &Options, config: &Config) -> quorate_etcd_data::
     conversion
 }
 
-/// Makes the checks of [`take_over`] that need no lock. Returns the member and the room that it needs, if there is one.
+/// Runs the checks of [`take_over`] that need no lock. Returns the state of etcd's member and the free space that the
+/// conversion needs, in bytes; `None` if there is no member to convert.
 pub(crate) fn check(
     disk: &dyn Disk,
     options: &Options,
@@ -47,7 +48,8 @@ pub(crate) fn check(
     check_take_over(disk, &dirs, &conversion, &check).map_err(Error::TakeOver)
 }
 
-/// Converts the data directory if it is one of etcd, unless the member could not use TLS with the others.
+/// Converts the data directory if it belongs to etcd, and logs the progress. Fails without converting it if the member
+/// would not be able to use TLS with the other members.
 pub(crate) fn take_over(
     disk: &Arc<dyn Disk>,
     options: &Options,

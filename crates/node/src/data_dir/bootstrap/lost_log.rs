@@ -9,8 +9,9 @@ use quorate_wal::{Batch, HardState, Recovered, SnapshotMark, Wal};
 
 use super::{Error, Options, exists};
 
-/// Creates an empty log for a database that has applied entries, and returns true. Returns false if there is no such
-/// database, and fails with `Error::LogMissing` unless the start is forced. Must be called only if there is no log.
+/// Handles a start without a log. If there is a database that has applied entries, this creates an empty log with its
+/// ids and returns true, or fails with `Error::LogMissing` unless `--force-new-cluster` is set (`options.alone`).
+/// Returns false if there is no such database.
 pub(super) fn adopt_database(
     disk: &Arc<dyn Disk>,
     backend_path: &Path,
@@ -81,7 +82,8 @@ pub(super) fn continue_short_log(
     Ok(())
 }
 
-/// Makes a log begin after an applied entry, durably.
+/// Appends a snapshot marker for the given applied entry durably, so that the log begins after it. Updates `recovered`
+/// to match, which drops its entries.
 fn skip_to(
     Applied { index, term, .. }: Applied,
     wal: &mut Wal,
@@ -103,7 +105,8 @@ fn skip_to(
     wal.append(&[batch]).map(drop).map_err(Error::Wal)
 }
 
-/// Returns the owner and the last entry of a database; `None` if it does not exist or has applied nothing.
+/// Returns the ids that a database records, if any, and its last applied entry; `None` if the database does not exist
+/// or has applied nothing.
 fn read_position(
     disk: &Arc<dyn Disk>,
     path: &Path,

@@ -65,7 +65,7 @@ impl Error {
     pub fn is_of_database(&self) -> bool {
         use quorate_backend::Error::{Corrupt, ForeignFile, Io};
         match self {
-            // An unreadable sector has no kind of its own.
+            // An unreadable sector has no `ErrorKind` of its own, so all I/O errors count but known host problems.
             Self::Backend(Io { source, .. }) => !IO_KINDS_OF_THE_HOST.contains(&source.kind()),
             Self::Backend(error) => matches!(error, Corrupt { .. } | ForeignFile { .. }),
             error => matches!(
@@ -115,7 +115,8 @@ impl<'a> Repair<'a> {
         self.log.identity
     }
 
-    /// Fails if the log may have replaced a lost one. A state would hide that from the checks of a start.
+    /// Fails if the WAL has never recorded a leader's term, because it may then have replaced a lost WAL. Installing a
+    /// state would hide that loss from the startup checks.
     ///
     /// # Errors
     /// The reason in words.
@@ -129,8 +130,11 @@ impl<'a> Repair<'a> {
         )
     }
 
-    /// Loads a state in the row format, and prepares the directory so that the next start uses it. Returns its index.
-    /// `old_files` was decided by the `facts`. With `keeps_log`, a copy of the WAL is kept too.
+    /// Loads another member's state from `rows`, checks it against the WAL, marks it there as a snapshot, and moves the
+    /// old database away, so that the next start installs the state. Returns its applied index.
+    ///
+    /// `old_files` says whether the old database must be kept, and `facts` describe the directory as it was when that
+    /// was decided. With `keeps_log`, a copy of the WAL is kept too.
     ///
     /// # Errors
     /// See [`InstallError`]. The old database is still in its place, unless the error is `Directory`.

@@ -14,7 +14,8 @@ use crate::config::Config;
 use crate::error::StartError;
 use crate::storage::restore::{REVISION_BUMP, Restore};
 
-/// Returns true if the archive has a timeline.
+/// Returns true if the archive has a timeline; false if it is empty, or none is configured. An archive in a local
+/// directory that does not exist is an error, unless its parent exists and `--backup-restore` is not set.
 #[expect(
     clippy::disallowed_methods,
     reason = "the archive is no part of the data directory"
@@ -24,7 +25,7 @@ pub(crate) fn has_data(config: &Config) -> Result<bool, StartError> {
         return Ok(false);
     };
     match opened.missing_directory() {
-        // A new cluster creates its directory on a volume.
+        // The parent exists, so the volume counts as mounted. A new cluster creates the directory itself.
         Some(dir) if !opened.options.restores && dir.parent().is_some_and(Path::exists) => {
             tracing::warn!(path = %dir.display(), "the archive does not exist; starting without data");
             Ok(false)
@@ -34,8 +35,10 @@ pub(crate) fn has_data(config: &Config) -> Result<bool, StartError> {
     }
 }
 
-/// Restores a member from the archive. Returns false if that is empty. `is_running` returns true if a member of a cluster responds at
-/// some peer URLs.
+/// Restores a member from the archive. Returns false if none is configured, or if it is empty and the flags name no
+/// timeline or point in time.
+///
+/// `is_running` takes a cluster ID and the peer URLs of each member, and returns true if one of those members responds.
 pub(crate) fn restore(
     config: &Config,
     disk: &Arc<PinnedDisk>,
@@ -145,6 +148,8 @@ fn write_snapshot(
     let archived_members = replay.stores().cluster.members();
     let peer_urls = Vec::from_iter(archived_members.map(|member| member.peer_urls.clone()));
     if plan.chain.timeline.cluster_id == own_cluster && peer_urls.len() > 1 {
+        // Require some evidence that the peers are gone: none has called during the startup, the operator has named a
+        // point to restore, or the archive records a shutdown. Even then, none of them may respond now.
         let has_cluster_ended = peers.has_listened
             || opened.options.names_a_moment()
             || catalog.of(&plan.chain).is_stopped();
@@ -155,6 +160,7 @@ fn write_snapshot(
     let path = temp.join("snapshot.db");
     let file = disk.open_std(&path, OpenMode::Create);
     let mut file = BufWriter::new(file.map_err(Error::Local)?);
+    // Raise the revision above all that the archive has seen, so that clients drop what they have cached.
     let bump = Some((catalog.highest_revision(), REVISION_BUMP));
     replay.write_snapshot(bump, &mut file, &|_| {})?;
     file.flush().map_err(Error::Local)?;

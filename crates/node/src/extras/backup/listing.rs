@@ -2,7 +2,8 @@
 use quorate_archive::{Archive, Catalog, Scope, Target, TimelineRelations};
 use quorate_insight::service::{Backups, Restorable};
 
-/// Lists what an archive can restore. It waits for the store.
+/// Lists the ranges of revisions that an archive can restore, with its size, its latest rehearsal and any problems.
+/// Blocks while it reads the archive.
 pub(super) fn list_backups(url: &str, archive: &Archive) -> Result<Backups, String> {
     let mut backups = Backups {
         url: url.to_owned(),

@@ -230,7 +230,8 @@ impl OpenArchive {
 }
 
 impl Backup {
-    /// Lets the writer store the last entries, and waits for that. The raft loop should still run.
+    /// Stops the backup. If this member is the writer, or no other member is left to archive its entries, it first
+    /// waits for a limited time until the last entries are archived. The raft loop should still be running.
     pub(crate) fn finish(&self) {
         let shared = &self.0;
         let is_alone = shared.view.members().len() == 1;
@@ -272,7 +273,7 @@ impl Backup {
         }
     }
 
-    /// Returns a function that lists what the archive can restore. It waits for the store.
+    /// Returns a function that lists what the archive can restore. That function blocks while it reads the archive.
     pub(crate) fn listing(&self) -> impl Fn() -> Result<Backups, String> + Send + Sync + use<> {
         let url = quorate_log::without_credentials(&self.0.options.url).to_string();
         let archive = self.0.archive.clone();
@@ -294,6 +295,8 @@ impl Drop for Backup {
 }
 
 impl Shared {
+    /// Creates the state of a member that is not the writer yet. `opened` is the writer's archive, and `reader` is the
+    /// one for rehearsals, which is needed here only to count and cancel its requests.
     fn new(args: &StartArgs<'_>, opened: &OpenArchive, reader: Option<&OpenArchive>) -> Self {
         let state = State {
             duty: Duty::StandBy(None),
@@ -338,7 +341,7 @@ impl Shared {
         ms(self.started.elapsed())
     }
 
-    /// Returns the age of the oldest applied entry that cannot be restored; `None` if there is none.
+    /// Returns the age of the oldest applied entry that is not in the archive yet; `None` if there is none.
     fn lag(&self) -> Option<Duration> {
         let archived = self.state().archived.map_or(0, |a| a.end.position.index);
         let oldest = self.view.applied_times().after(archived).next()?;

@@ -64,7 +64,8 @@ pub(super) fn spawn(args: &StartArgs<'_>, shared: Arc<Shared>, archive: Archive)
 }
 
 impl Rehearser {
-    /// Rehearses whenever this member has the turn and a rehearsal is due, until the member stops.
+    /// Runs a rehearsal whenever one is due and this member is the one chosen to run them (`has_turn`), until the
+    /// member stops. Removes the scratch space at the start and after each attempt.
     fn run(&self) {
         lower_thread_priority();
         let _ = remove_tree(&*self.disk, &self.dir);
@@ -99,7 +100,8 @@ impl Rehearser {
         is_running(&mut state)
     }
 
-    /// Publishes the result of a turn, and returns the time until the next.
+    /// Logs and publishes the `result` of `rehearse_if_due`, and returns the time until the next attempt. A result
+    /// during a shutdown is ignored, because the shutdown aborts the rehearsal.
     fn conclude(&self, result: Result<Duration, Failure>) -> Duration {
         let (warning, failed_base_ms) = match &result {
             _ if self.shared.state().phase != Phase::Running => return RETRY,
@@ -145,7 +147,7 @@ impl Rehearser {
             )));
         }
         let mut rehearsal = Rehearsal::begin(&self.live.current()).map_err(failed)?;
-        // If a new base differs too, this member may be the wrong one.
+        // A mismatch marks the base as suspect, unless the last rehearsal failed too: then this member may be at fault.
         rehearsal.accuses = self.shared.state().rehearsals.warning != Some(FAILED);
         let Some(archived) = self.wait_until_archived(rehearsal.index) else {
             return Ok(REPEAT);
@@ -169,7 +171,8 @@ impl Rehearser {
         }
     }
 
-    /// Restores and compares, and notes a success. Returns false if nothing could be compared.
+    /// Restores the archive into the scratch space, compares the result with this member's state, and records a success
+    /// in the archive. Returns false if nothing could be compared.
     fn restore(&self, rehearsal: Rehearsal, archived: Archived) -> Result<bool, Failure> {
         let begun = Instant::now();
         let timeline = self.timeline(archived);
@@ -220,7 +223,8 @@ impl Rehearser {
         Ok(true)
     }
 
-    /// Fails unless the scratch space has room for so many copies of the database, and leaves room for one more.
+    /// Creates the scratch directory, and fails unless its disk has room for `copies` copies of the database, plus one
+    /// more and `SPARE_BYTES`.
     fn check_room(&self, copies: u64) -> Result<(), Failure> {
         let needed = (copies + 1) * self.live.backend().sizes().in_use_bytes + SPARE_BYTES;
         let dir = self.dir.display();

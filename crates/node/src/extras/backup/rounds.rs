@@ -30,32 +30,39 @@ const HAS_LOST_KEY: &str =
 const LACKS_KEY: &str =
     "warning: another member encrypts the backup with a key that is not in this member's key file";
 
-/// Elects the archive's writer once per period, until the backup stops. `diverged` is the index up to which this
-/// member's state differed before a repair.
+/// Runs one round per period, until the backup stops. A round fetches the other members' reports, decides whether this
+/// member writes the archive, and publishes the result to its peers, its backup threads and its status.
+///
+/// `outbox` holds the report that peers fetch from this member. That report also names the last member whose state is
+/// known to have diverged. This does not affect the election: it makes the writer distrust that member's base
+/// snapshots. `diverged` is the index up to which this member's own state had diverged, if it has been repaired for
+/// that.
 pub(super) async fn run(
     shared: Arc<Shared>,
     cluster: ClusterClient,
-    report: OwnReport,
+    outbox: OwnReport,
     diverged: Option<u64>,
 ) {
     let mut election = Election::default();
     if let Some(index) = diverged {
-        report.note_divergence(shared.view.member_id(), index);
+        outbox.note_divergence(shared.view.member_id(), index);
     }
-    let mut accused = None;
+    let mut corrupt_member = None;
     while shared.state().phase == Phase::Running {
-        for report in reports_of_others(&cluster).await {
-            election.handle_report(shared.now_ms(), report);
+        for peer_report in reports_of_others(&cluster).await {
+            election.handle_report(shared.now_ms(), peer_report);
         }
-        let previously_accused = accused;
-        accused = accused_by_alarm(&shared);
-        if accused != previously_accused
-            && let Some(id) = accused
+        // A new `CORRUPT` alarm counts as a divergence of the member that it names.
+        let previous_corrupt_member = corrupt_member;
+        corrupt_member = accused_by_alarm(&shared);
+        if corrupt_member != previous_corrupt_member
+            && let Some(id) = corrupt_member
         {
-            report.note_divergence(id, shared.view.applied());
+            outbox.note_divergence(id, shared.view.applied());
         }
-        let mut own = own_report(&shared, *report.diverged.lock());
-        own.has_failed |= accused == Some(shared.view.member_id());
+        let mut own = own_report(&shared, *outbox.diverged.lock());
+        // A corrupt member reports itself as failed, so that the election prefers a healthy one.
+        own.has_failed |= corrupt_member == Some(shared.view.member_id());
         let is_alone = cluster.view.members().len() == 1;
         let log = LogSpan {
             applied: shared.view.applied(),
@@ -70,13 +77,15 @@ pub(super) async fn run(
                 "this member's role as archive writer changed"
             );
         }
-        let sent = election.report_for_peers(&own);
-        *report.encoded.lock() = serde_json::to_vec(&sent).unwrap_or_default().into();
+        // Peers get `own`, except that a member which lacks the entries to continue the archive appears as lagging.
+        let for_peers = election.report_for_peers(&own);
+        *outbox.encoded.lock() = serde_json::to_vec(&for_peers).unwrap_or_default().into();
         publish(&shared, &election, &own, duty);
         update_warning(&shared, own.has_failed);
         tokio::time::sleep(tasks::BACKUP_ELECTION.period).await;
     }
-    *report.encoded.lock() = Bytes::new();
+    // Withdraw the report, so that the others no longer count this member in their elections.
+    *outbox.encoded.lock() = Bytes::new();
 }
 
 /// Returns the member that an alarm `CORRUPT` names.
@@ -88,7 +97,8 @@ fn accused_by_alarm(shared: &Shared) -> Option<MemberId> {
         .map(|alarm| MemberId(alarm.member_id))
 }
 
-/// Passes the results of a round to the threads.
+/// Stores the results of a round for the backup's threads: the reports of all members with this archive, whether a peer
+/// uses an unknown key, whether this member runs the rehearsals, and its duty. A shutdown sets the duty itself.
 fn publish(shared: &Shared, election: &Election, own: &Report, duty: Duty) {
     *shared.reports.lock() = election.peers(own).chain([own]).copied().collect();
     let mut peer_key_ids = election.peers(own).map(|other| other.key_id);
@@ -123,7 +133,8 @@ async fn reports_of_others(cluster: &ClusterClient) -> Vec<Report> {
     requests.join_all().await.into_iter().flatten().collect()
 }
 
-/// Returns this member's report for the election of the writer.
+/// Returns this member's report for the election of the writer. `diverged` is the last member that is known to have
+/// diverged, as its ID and the index at which that was found.
 fn own_report(shared: &Shared, diverged: Option<(u64, u64)>) -> Report {
     let view = &shared.view;
     let state = shared.state();
@@ -139,6 +150,7 @@ fn own_report(shared: &Shared, diverged: Option<(u64, u64)>) -> Report {
     Report {
         archive: archive_id,
         member_id: view.member_id().0,
+        // A member that is far behind reports no leader, which keeps it from becoming a candidate.
         leader: if is_current { view.leader().0 } else { 0 },
         is_writing: state.duty == Duty::Write,
         has_failed: state.has_failed || hangs,

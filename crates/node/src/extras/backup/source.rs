@@ -60,12 +60,15 @@ impl MemberSource {
 }
 
 impl Source for MemberSource {
+    /// Waits for a linearizable read, so that this member has applied all committed entries, and returns its applied
+    /// index.
     fn catch_up(&mut self) -> Result<u64, SourceError> {
         let (sender, result) = std::sync::mpsc::sync_channel(1);
         let client = self.cluster.local_client.clone();
         let handshakes = self.handshakes.clone();
         let read = async move {
-            // A timeline that begins without a branch cannot be recognized by its successor.
+            // A new cluster's lineage is identified by its first branch. Without it, a later timeline could not
+            // recognize this one as its predecessor.
             let _ = tokio::time::timeout(TIMEOUT / 2, handshakes.wait_for_first_branch()).await;
             let result = client
                 .request(|token| Submission::ReadIndex { token })
@@ -81,6 +84,8 @@ impl Source for MemberSource {
         }
     }
 
+    /// Returns the first entries of `indexes`: at least one, but not necessarily all. Fails with `SourceError::Gone` if
+    /// the log no longer has them.
     fn read(&mut self, indexes: RangeInclusive<u64>) -> Result<Vec<CommittedEntry>, SourceError> {
         let first = *indexes.start();
         let has_first = self
@@ -114,6 +119,7 @@ impl Source for MemberSource {
         self.handshakes.lineage()
     }
 
+    /// Makes the member keep its log from `index` on, and allows it to discard earlier entries.
     fn keep_from(&mut self, index: u64) {
         if let Some(kept) = &mut self.kept {
             kept.keep_from(index);

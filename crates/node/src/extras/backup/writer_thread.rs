@@ -63,8 +63,9 @@ pub(super) fn spawn(
 fn store_base(shared: &Shared, job: BaseJob) -> BaseOutcome {
     let mut throttle = Throttle::new(Arc::clone(&shared.view));
     let mut step_begun = Instant::now();
-    // The database cannot reuse pages while the base reads it, so a slow store must not fill the disk.
+    // The database cannot reuse pages while the base reads it, so its file grows during a slow upload.
     let mut first_room = u64::MAX;
+    // The job calls this between its steps, and aborts if it returns false.
     job.run(&mut || {
         thread::sleep(throttle.delay_after(step_begun.elapsed()));
         step_begun = Instant::now();
@@ -93,7 +94,8 @@ impl WriterThread {
             if is_behind && has_progressed {
                 continue;
             }
-            // A member with `--backup-restore` may lose its disk at the shutdown, so it keeps trying.
+            // A shutdown waits for a base that is being stored. A member with `--backup-restore` may lose its disk at
+            // the shutdown, so it keeps trying in any case.
             let delays_stop =
                 is_behind && (self.writer.is_base_running() || self.shared.options.restores);
             if before.phase == Phase::Stopping && !delays_stop {
@@ -161,6 +163,8 @@ impl WriterThread {
         Keys::parse(&bytes).is_ok_and(|keys| !keys.ids().contains(used))
     }
 
+    /// Logs a notice of the writer, and counts gaps, breaks and failures for the metrics. A failure is also stored for
+    /// the member's status, and is logged at most once per `REPEAT_LOG_INTERVAL`.
     fn log(&mut self, notice: Notice) {
         match notice {
             Notice::Continued(timeline, end) => {

@@ -67,7 +67,8 @@ impl Drop for AuditWriter {
     }
 }
 
-/// Writes the lines until the log is closed. Those that cannot be written are counted as dropped.
+/// Writes batches of lines until the log is closed. Lines that cannot be written are counted as dropped, and the next
+/// successful write adds a line with the number of dropped lines.
 fn write_lines(mut file: impl std::io::Write, log: &AuditLog, unix_time_ms: fn() -> u64) {
     let mut batch = Vec::new();
     let mut reported_dropped = 0;

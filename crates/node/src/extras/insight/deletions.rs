@@ -9,7 +9,8 @@ use quorate_proto::etcdserverpb::request_op::Request as Operation;
 use super::SharedInsight;
 use super::revisions::deleted_keys;
 
-/// Number of keys from which a deletion is large. So is one of several keys that leaves no more than it takes.
+/// Number of keys from which a deletion is large. A deletion of several keys is also large if they are at least half of
+/// all keys.
 const LARGE_KEYS: usize = 100;
 /// Most lines in a second.
 const LINES_MAX: u64 = 20;
@@ -29,7 +30,8 @@ pub(super) struct LargeDeletions {
 }
 
 impl LargeDeletions {
-    /// Logs a revision if a client has deleted many keys with it.
+    /// Logs a warning and records an event, both with the command that undoes it, if a client has deleted many keys in
+    /// the revision `own`. Revisions without a client address are ignored.
     pub(super) fn check(&mut self, insight: &SharedInsight, member: &Member, own: &OwnRevision) {
         let Some(remote) = own.author.remote else {
             return;
@@ -71,7 +73,8 @@ impl LargeDeletions {
         );
     }
 
-    /// Returns the number of lines that were skipped since the last one, if another one may be logged.
+    /// Applies the rate limit to a warning in the Unix time `second`. Returns `None` if it must be skipped, and
+    /// otherwise the number of warnings that were skipped before it.
     fn admit(&mut self, second: u64) -> Option<u64> {
         if self.second != second {
             self.second = second;

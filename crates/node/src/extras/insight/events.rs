@@ -33,7 +33,8 @@ pub(crate) struct Recorder {
 }
 
 impl Recorder {
-    /// Reads the stored events, and adds the repairs since then and this start.
+    /// Reads the stored events, and adds one for each recorded repair that they lack, and one for this start.
+    /// `is_forced` is true if this start has forced a single-member cluster.
     pub(super) fn open(
         config: &Config,
         disk: &Arc<PinnedDisk>,
@@ -82,7 +83,8 @@ impl Recorder {
         }
     }
 
-    /// Adds an event that has just happened. `id` identifies it across members, or is empty.
+    /// Adds an event that has just happened. `id` identifies it across members, or is empty; an event with a known `id`
+    /// is ignored. `command` is a command to show with it, such as one that undoes it, or is empty.
     pub(crate) fn add(&self, kind: Kind, id: String, text: String, command: String) {
         let event = Event {
             id,
@@ -100,6 +102,7 @@ impl Recorder {
     pub(super) fn note(&self, view: &MemberStatus, notice: &LogEvent, is_ready: bool) {
         let cluster = view.cluster_id().0;
         let own_name = || name_of(view, view.member_id().0);
+        // An event that all members see gets the same `id` on each, so that it is listed only once.
         let (kind, id, text) = match notice {
             LogEvent::LeaderChanged { leader: 0, .. } => (
                 Kind::Election,
@@ -164,7 +167,7 @@ impl Recorder {
         self.add(kind, id, text, String::new());
     }
 
-    /// Writes the events whenever there are new ones.
+    /// Writes the events at once, and again whenever there are new ones. The pause between writes grows with the file.
     pub(crate) async fn keep(self: Arc<Self>, pool: ThreadPool) {
         loop {
             let this = self.clone();

@@ -48,7 +48,7 @@ pub(crate) struct SharedInsight {
 
 impl SharedInsight {
     /// Creates the statistics, and loads the stored events. Also returns the receiver of other members' activity
-    /// requests.
+    /// requests. `is_forced` is true if this start has forced a single-member cluster.
     pub(crate) fn new(
         config: &Config,
         disk: &Arc<PinnedDisk>,
@@ -90,6 +90,7 @@ impl SharedInsight {
         self.audit(member, event);
     }
 
+    /// Passes another member's request for statistics to the API server, and returns its response.
     pub(crate) async fn handle_activity_request(&self, body: Bytes) -> Result<Bytes, RejectReason> {
         let (sender, response) = oneshot::channel();
         // A request that does not fit is dropped with its sender.
@@ -99,7 +100,8 @@ impl SharedInsight {
             .map_err(|_| RejectReason::Other("it does not serve clients yet".to_owned()))
     }
 
-    /// Writes the lines for what the member does by itself: compactions, and expiries of leases that make no revision.
+    /// Writes the audit lines for what the member does by itself: compactions, and expiries of leases without keys. The
+    /// expiry of a lease with keys creates a revision, which gets its own line.
     fn audit(&self, member: &Member, event: &LogEvent) {
         let Some(log) = &self.statistics.audit else {
             return;
@@ -119,7 +121,7 @@ impl SharedInsight {
                         target: &format!("ID={:016x}", id.0),
                         ..proposed("LeaseExpiry")
                     };
-                    // A user without any permission can be granted such a lease.
+                    // Even a user without permissions can create such leases, so the lines are rate-limited.
                     match has_auth {
                         true => log.record_limited(unix_time_ms(), "", &line),
                         false => log.record(unix_time_ms(), &line),

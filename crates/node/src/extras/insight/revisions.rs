@@ -38,8 +38,13 @@ impl RevisionLog {
         config.extras().keeps_statistics || config.insight().audit.is_some()
     }
 
-    /// Records the member's new revisions. `begins_flush` is true if the database is about to be flushed. A restart
-    /// would then not replay these revisions, so their audit lines are written at once.
+    /// Writes the audit lines of the revisions that this member has proposed, warns about large deletions, and
+    /// remembers their authors. A revision that `is_recovered` is replayed without its author, as after a restart, and
+    /// only gets an audit line if it has none yet. `skipped` describes revisions that arrived in a snapshot instead of
+    /// being applied.
+    ///
+    /// `begins_flush` is true if the database is about to be flushed. A restart would then not replay these revisions,
+    /// so their audit lines are written at once.
     pub(crate) fn record(
         &mut self,
         member: &Member,

@@ -53,8 +53,9 @@ impl Download {
         }
     }
 
-    /// Downloads a snapshot from the endpoint that `turn` selects. The disk must have room for `copies` times its size.
-    /// Returns the source's cluster ID, which must be the `expected` one if that is given.
+    /// Downloads a snapshot into the file. `turn` counts the earlier connections, and rotates the endpoints. The disk
+    /// must have room for `copies` times the snapshot's size. Aborts if the download endangers the source or fills the
+    /// disk. Returns the source's cluster ID, which must be the `expected` one if that is given.
     pub(super) async fn receive(
         &mut self,
         options: &ShadowOptions,
@@ -188,6 +189,7 @@ impl FirstCopy {
         };
         let received = runtime.block_on(async {
             tokio::select! {
+                // The disk needs room for two copies: the snapshot, and the database that is built from it.
                 received = download.receive(options, self.attempts as usize, None, 2) => received,
                 () = stopped => Err(super::STOPPED.to_owned()),
             }
@@ -195,6 +197,7 @@ impl FirstCopy {
         // Resolving a host name may take long, and nothing waits for the result.
         runtime.shutdown_background();
         let cluster_id = received?;
+        // This only checks that the snapshot is complete and has a known format.
         Origin::of(&download.open()?).map_err(|error| error.to_string())?;
         Ok(Record {
             cluster_id,

@@ -62,7 +62,8 @@ struct Parts {
     disk: Arc<dyn Disk>,
     data_dir: PathBuf,
     on_end: Arc<dyn Fn() + Send + Sync>,
-    /// True if the archive takes the copy for the source's history. Its writer learns the opposite at a start.
+    /// True if the member has a backup whose writer treats the copy as part of the source's history. The writer learns
+    /// that the shadow has stopped following only at a start.
     is_archived: bool,
 }
 
@@ -86,7 +87,8 @@ struct Driver {
 }
 
 impl Running {
-    /// Starts the thread. Its requests wait until the raft loop runs.
+    /// Starts the thread that follows the source, from the state in `record`. Its proposals wait until the raft loop
+    /// runs.
     pub(super) fn start(
         options: &ShadowOptions,
         record: Record,
@@ -219,7 +221,8 @@ impl Driver {
         }
     }
 
-    /// Runs until it is `stopped`, and returns the record that the next start goes by.
+    /// Passes events to the follower until `stopped` resolves. Returns the record for the next start, which includes
+    /// the promotion if one was decided.
     async fn run(
         mut self,
         mut requests: mpsc::Receiver<PromoteRequest>,
@@ -257,7 +260,8 @@ impl Driver {
         }
     }
 
-    /// Passes an event to the follower, publishes its progress, and performs its actions.
+    /// Passes an event to the follower, publishes its progress, and performs its actions. Also updates the status and
+    /// logs a new state, except after the frequent events of the data path.
     fn handle(&mut self, event: Event) {
         let is_frequent = matches!(event, Event::Watched(_) | Event::Written(_) | Event::Read);
         let parts = &mut self.parts;
@@ -365,6 +369,7 @@ impl Driver {
             // An abandoned download may have left its file, which has the same path.
             *slot = None;
             let mut file = download::Download::new(disk, &dir);
+            // A snapshot that may replace the copy also needs room for the database that is built from it.
             let copies = if purpose == Purpose::Data { 2 } else { 1 };
             file.receive(&options, turn, Some(cluster_id), copies)
                 .await?;
@@ -414,6 +419,7 @@ impl Driver {
         self.parts.publish_status();
         let text = match end {
             End::Replace => {
+                // Give the download the name under which the next start installs it.
                 if let Err(error) =
                     files::accept_snapshot(&*self.parts.copy.disk, &self.parts.data_dir)
                 {

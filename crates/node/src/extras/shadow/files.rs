@@ -57,10 +57,11 @@ pub(crate) fn accept_first_snapshot(dir: &DataDir, record: &Record) -> Result<()
         .map_err(|error| format!("cannot store the source's snapshot: {error}"))
 }
 
-/// Replaces the database with one from the downloaded snapshot, and keeps the old one. A directory without a WAL gets
-/// one with the IDs of `founder`.
+/// Installs the downloaded snapshot: loads it into a new database, marks that in the WAL, and moves the old database
+/// aside, so that opening the directory picks the new one. Stores `record`, updated with this copy at time `unix_ms`.
 ///
-/// If the snapshot cannot be loaded, it is removed, and the shadow continues with its old copy.
+/// `own` becomes the only member of the copy. A directory without a WAL gets one with the IDs of `founder`. If the
+/// snapshot cannot be loaded, it is removed, and the shadow continues with its old copy.
 pub(crate) fn install(
     dir: &mut DataDir,
     own: ClusterMember,
@@ -140,8 +141,10 @@ fn distinct_from_source(mut identity: Identity, source_cluster_id: u64) -> Ident
     identity
 }
 
-/// Loads the snapshot into a new database whose index lies beyond `after`, the end of the WAL. Returns the snapshot
-/// marker that makes a start install this database once it is in the WAL.
+/// Loads the snapshot into a new database whose index lies beyond `after`, the end of the WAL. The database has the IDs
+/// of `owner`, and `own` as its only member. Notes the copy in `record`, with the time `unix_ms`.
+///
+/// Returns the snapshot marker that makes a start install this database once it is in the WAL.
 fn load(
     dir: &DataDir,
     own: ClusterMember,
@@ -190,7 +193,8 @@ fn load(
     Ok(mark)
 }
 
-/// Finishes a forced promotion by raising the revision by `REVISION_BUMP`. It can be repeated after a crash.
+/// Finishes a forced promotion by raising the revision by `REVISION_BUMP`, and records that in `record`. It can be
+/// repeated after a crash: a database that already has the raised revision is left alone.
 pub(crate) fn raise_revision(dir: &mut DataDir, mut record: Record) -> Result<(), Failure> {
     dir.lock_for_change()?;
     let Some(Promotion { revision, .. }) = record.promotion else {

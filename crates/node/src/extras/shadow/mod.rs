@@ -79,6 +79,8 @@ impl Shadow {
     /// It can be dropped at any time.
     pub async fn catch_up(&self) -> Result<(), &'static str> {
         let mut progress = self.0.progress.subscribe();
+        // `sent` numbers the last poll of the source, and `reached` the last poll whose revision the copy has. Only a
+        // poll that is sent after this call proves that the copy is current.
         let sent = progress.borrow().sent;
         self.0.read.notify_one();
         let is_decided =
@@ -115,7 +117,8 @@ impl Shadow {
     }
 }
 
-/// Starts the follower of a member whose directory has the record of a shadow.
+/// Starts following the source. Returns `None` without `--shadow-of`, or if the member has been promoted, and so has no
+/// active shadow record.
 pub(crate) fn start(args: &StartArgs<'_>) -> std::io::Result<Option<Running>> {
     let config = args.config;
     let Some(options) = config.shadow() else {

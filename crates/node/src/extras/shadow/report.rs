@@ -14,6 +14,7 @@ use crate::config::ShadowOptions;
 const OVERDUE_INTERVALS: u32 = 3;
 const OVERDUE_MIN: Duration = Duration::from_secs(600);
 
+/// Returns the status of the shadow. `Shadow::status` fills in the current time when the status is requested.
 pub(super) fn status(
     follower: &Follower,
     options: &ShadowOptions,
@@ -38,7 +39,7 @@ pub(super) fn status(
         now_unix_ms: 0,
         source_endpoints: options.endpoints.clone(),
         source_cluster_id: record.cluster_id,
-        // The watch is ahead of the polls.
+        // The source's revision comes from polls, and the watch may already have delivered later ones.
         source_revision: if follower.state() == State::Following {
             source.revision.max(revision)
         } else {

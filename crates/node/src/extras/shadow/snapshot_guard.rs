@@ -18,7 +18,8 @@ pub(super) struct SnapshotGuard {
 }
 
 impl SnapshotGuard {
-    /// Examines the member before the snapshot is opened.
+    /// Checks the version of the source's member, and derives the size limit from its database size and quota. Call it
+    /// before the snapshot is opened.
     pub(super) async fn new(member: Source) -> Result<Self, String> {
         let status = member.status().await?;
         check_version(&status)?;
@@ -32,7 +33,8 @@ impl SnapshotGuard {
         })
     }
 
-    /// Runs until the snapshot endangers the member or `check` fails, and returns the reason.
+    /// Polls the source's member until it stops responding, its database outgrows the limit, or the caller's own
+    /// `check` fails. Returns the reason as the error.
     pub(super) async fn run(
         &self,
         check: impl Fn() -> Result<(), String>,

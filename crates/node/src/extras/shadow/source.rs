@@ -72,7 +72,8 @@ pub(super) fn settings(options: &ShadowOptions) -> Result<Settings, String> {
 }
 
 impl Source {
-    /// Prepares a connection that begins with the endpoint whose `turn` it is.
+    /// Prepares a connection without opening it. `cluster_id` is the expected ID of the source, if known. `turn` counts
+    /// the earlier connections, and rotates the endpoints. `message_bytes` limits the size of a response.
     pub(super) fn new(
         options: &ShadowOptions,
         cluster_id: Option<u64>,
@@ -105,7 +106,8 @@ impl Source {
         other
     }
 
-    /// Returns the client. Files are read for each connection, so that they can be replaced.
+    /// Returns the client, and connects on the first call. The certificate and password files are read for each
+    /// connection, so that they can be replaced.
     pub(super) async fn client(&self) -> Result<&Client, String> {
         let connect = || async {
             if self.options.endpoints.len() > 1 {
@@ -208,7 +210,7 @@ impl Source {
             }
             Call::Auth => Reply::Auth(self.auth_state().await?),
             Call::Hash if self.options.endpoints.len() == 1 => Reply::Hash(self.hash().await?),
-            // The member of this connection may have become the leader.
+            // This connection's member may have become the leader. A new connection prefers a follower again.
             Call::Hash => Reply::Hash(self.to(&self.options.endpoints).hash().await?),
         })
     }
@@ -306,7 +308,8 @@ impl Source {
             .unwrap_or_default())
     }
 
-    /// Makes a call, and returns `None` if it fails with one of the `expected` errors.
+    /// Makes a unary call without retries, and returns `None` if it fails with one of the `expected` error texts. It
+    /// fails if no data arrives for `timeout`.
     pub(super) async fn unary_unless<Q, A>(
         &self,
         method: &str,
@@ -327,7 +330,8 @@ impl Source {
         }
     }
 
-    /// Watches all keys, and sends the responses to `events`. Returns the event that ends the watch.
+    /// Watches all keys from `revision` on, and sends the responses to `events`. `fragment` lets the source split large
+    /// revisions into several responses. Returns the event that ends the watch.
     pub(super) async fn watch(
         &self,
         revision: i64,

@@ -87,7 +87,7 @@ impl RejoinService {
         };
         let request = serde_json::from_slice(body).ok().filter(is_valid);
         let request = request.ok_or_else(|| refusal("malformed request"))?;
-        // Other applicants wait for their turn, because they would go on to the next voter otherwise.
+        // One rejoin runs at a time. Other applicants wait here, because a refusal would send them to the next voter.
         let turn = tokio::time::timeout(self.cluster.timeout, self.turn.lock()).await;
         let _turn = turn.map_err(|_| refusal("another member is rejoining"))?;
         let read = self
@@ -107,6 +107,7 @@ impl RejoinService {
             members: &members,
             max_learners: self.max_learners,
             is_allowed: self.allows_rejoins,
+            // Only the applicant's own process shows its token, so this proves that the peer URLs lead to it.
             is_at_its_place: self.shows_token(urls, request.token).await,
             is_absent: !absences.contains(&HEARD),
             follows_a_rejoin: absences.contains(&ABSENT_TOO_SOON),

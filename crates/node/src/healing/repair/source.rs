@@ -115,6 +115,7 @@ impl RepairSource {
         response.map_err(RejectReason::Other)
     }
 
+    /// Records that the stopped member `id` has reported a damaged database, and forgets members that were removed.
     fn note_damaged(&self, id: u64) {
         let members = self.cluster.view.members();
         let mut damaged = self.transfers.damaged.lock();
@@ -146,8 +147,9 @@ impl RepairSource {
         damaged
     }
 
-    /// Fails unless this member has applied all that is committed, or the cluster commits nothing because it has no leader.
-    /// The member that is repaired keeps its log, and applies the later entries from there.
+    /// Fails unless this member has applied all committed entries. A member without a leader passes if it has ever
+    /// applied a leader's entry, because the cluster then commits nothing. The member under repair keeps its log, and
+    /// applies any later entries from there.
     async fn check_current(&self) -> Result<(), String> {
         if self.cluster.view.leader().0 == 0
             && self.cluster.live.backend().applied().term > INITIAL_TERM
@@ -164,9 +166,9 @@ impl RepairSource {
         }
     }
 
-    /// Fails unless a majority of the intact voters, not counting the hash of `repaired`, has this member's keys.
-    /// Without a leader, disconnected voters do not count against a damaged member, whose vote the quorum needs. That
-    /// member then keeps its old file.
+    /// Checks that this member may be the source for the member `repaired`: a majority of the voters must have its
+    /// key-value hash (see `compare_with_voters`). Fails if the leader is lost during the check, and starts over if the
+    /// set of unreachable members changes while there is no leader.
     async fn check_majority(&self, repaired: u64) -> Result<(), String> {
         let view = &self.cluster.view;
         // Returns the unreachable members if there is no leader, and `None` if there is one.
@@ -187,7 +189,7 @@ impl RepairSource {
                 checked = self.compare_with_voters(repaired) => return checked,
                 () = new_outage => {}
             }
-            // If the leader was lost just now, the repaired member must decide again whether it keeps its old file.
+            // The member under repair keeps its old file if the cluster has no leader, so it must decide again now.
             if outage_before.is_none() {
                 return Err("it has lost its leader".to_owned());
             }
@@ -195,7 +197,8 @@ impl RepairSource {
     }
 
     /// Requests the key-value hashes of the other voters, until enough of them match this member's to form a majority.
-    /// Errors describe this member to the member that is `repaired`.
+    /// Damaged voters do not count toward the size of that majority, and the member `repaired` is not asked. Error
+    /// texts are read by that member, so "it" in them means this one.
     async fn compare_with_voters(&self, repaired: u64) -> Result<(), String> {
         let members = self.cluster.view.members();
         let own = self.cluster.view.member_id().0;
@@ -221,6 +224,7 @@ impl RepairSource {
             .await
             .ok_or("it cannot read its own keys")?;
         let has_leader = self.cluster.view.leader().0 != 0;
+        // Without a leader, the quorum needs the damaged member's vote, so unreachable voters do not count either.
         let absent = if !has_leader && damaged.contains(&repaired) {
             self.cluster.view.condition().unreached
         } else {
@@ -254,7 +258,9 @@ impl RepairSource {
         Ok(())
     }
 
-    /// Starts a job that queues this member's rows for the member `to`, and returns the number of the new transfer.
+    /// Starts a job that queues this member's rows for the member `to`, and returns the number of the new transfer. It
+    /// replaces an earlier transfer to the same member. Fails if no majority confirms this member's state, or if
+    /// another member is being repaired.
     async fn open_transfer(&self, to: u64) -> Result<Bytes, String> {
         self.check_majority(to).await?;
         let mut current = self.transfers.current.lock().await;
@@ -309,7 +315,8 @@ impl RepairSource {
     }
 }
 
-/// Queues the rows. Gives up if a chunk is not taken in time, because their transaction keeps pages of the database in use.
+/// Queues the rows in chunks. Gives up if the member stops, or if the queue stays full for `CHUNK_TIMEOUT`, because the
+/// rows' read transaction keeps the database from reusing pages.
 fn send_chunks(
     mut rows: impl Read,
     sender: &mpsc::Sender<io::Result<Bytes>>,

@@ -89,7 +89,8 @@ impl DamageWatch {
         (others, members.iter().filter(|m| !m.is_learner).count())
     }
 
-    /// Returns true if the others keep their quorum without this member, and it is its turn.
+    /// Returns true if this member may stop now: the others keep their quorum without it, and no member with a lower ID
+    /// awaits a repair too.
     async fn can_be_spared(&self) -> bool {
         let (others, voters) = self.running_voters().await;
         // A leader hands over first, unless it has been told to keep its leadership.
@@ -126,6 +127,7 @@ impl DamageWatch {
             sleep(tasks::DAMAGE.period).await;
             let backend = self.cluster.live.backend();
             let has_damage = backend.has_damage();
+            // A read error may be temporary, so unreadable pages are read again before they count as damage.
             let describe = move || {
                 backend.retry_unreadable_pages();
                 backend.known_damage()
@@ -138,6 +140,7 @@ impl DamageWatch {
                 Some(_) => self.running_voters().await,
                 None => (Vec::new(), 0),
             };
+            // Publish whether the member is damaged and the others have a quorum without it.
             view.set_dispensable(is_dispensable(&others, voters));
             let must_leave = damage.is_some() && self.is_outgrowing_quota();
             let reason_to_stop = damage.filter(|_| must_leave || self.may_be_repaired());
@@ -169,7 +172,8 @@ impl DamageWatch {
     }
 }
 
-/// Returns the other voters, or none if they are no majority.
+/// Returns the voters that could repair the member `own`: all other voters, or none if they are not a majority without
+/// it.
 fn sources(members: &[Member], own: MemberId) -> Vec<&Member> {
     let voters = members.iter().filter(|member| !member.is_learner);
     let others = Vec::from_iter(voters.clone().filter(|member| member.id != own.0));
@@ -180,7 +184,8 @@ fn sources(members: &[Member], own: MemberId) -> Vec<&Member> {
     }
 }
 
-/// Keeps the addresses of the sources outside the database, which may be unreadable when they are needed.
+/// Keeps the peer URLs of the voters that could repair this member up to date in a file of their own, because the
+/// database may be unreadable when they are needed.
 pub(crate) async fn store_source_urls(cluster: ClusterClient, data_dir: PathBuf) {
     let ClusterClient {
         view,

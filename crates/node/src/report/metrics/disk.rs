@@ -109,6 +109,7 @@ impl Disk for MeteredDisk {
         self.disk.resolve(path)
     }
 
+    /// Renames a file. The rename of a temporary snapshot file completes its save, whose duration is then recorded.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.disk.rename(from, to)?;
         if is_temporary_snapshot(from)
@@ -227,6 +228,7 @@ impl File for MeteredFile {
         self.file.write_all_at(buf, offset)
     }
 
+    /// Writes the buffers. In a file of the log this is an append, so it is measured, and so is the next sync.
     fn write_all_vectored_at(&self, bufs: &[&[u8]], offset: u64) -> io::Result<()> {
         let started = Instant::now();
         self.file.write_all_vectored_at(bufs, offset)?;

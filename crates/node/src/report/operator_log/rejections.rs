@@ -25,7 +25,8 @@ impl OperatorLog {
         }
     }
 
-    /// Logs why a membership change was rejected. Does nothing unless the event is `ChangeRejected`.
+    /// Logs why a membership change was rejected: too few members have started (`lacks_started`), or else too few are
+    /// connected. Does nothing unless the event is `ChangeRejected`.
     pub(super) fn log_rejected_change(&self, event: &LogEvent) {
         let LogEvent::ChangeRejected {
             change,

@@ -24,8 +24,12 @@ enum Attempt {
     Unsupported(ClusterId, Vec<Member>),
 }
 
-/// Makes one attempt to be added to the cluster at `urls`. Returns the initial cluster once that lists this member, or else the reason
-/// to try again. Whether the member may take its place is decided afterwards.
+/// Makes one attempt to be added as a learner to the cluster at `urls`. With `--follow-initial-cluster`, it falls back
+/// on the client API if no voter supports Quorate's join request; without that flag, this is a fatal error.
+///
+/// The inner result is the initial cluster once the cluster lists this member. Otherwise the caller must try again, and
+/// gets the reason to log, which is empty if the member has just been added. The caller still has to check that the
+/// listed member has never run.
 pub(crate) fn enrol(
     asker: &Asker<'_>,
     urls: &[String],
@@ -51,6 +55,7 @@ pub(crate) fn enrol(
 }
 
 /// Reads the member list at `urls`. Unless it has this member already, asks its voters in turn to add it as a learner.
+/// A refusal ends the attempt. A voter that is unreachable or does not support the request is skipped.
 async fn attempt(asker: &Asker<'_>, urls: &[String]) -> Attempt {
     let config = asker.config;
     let client = asker.client(asker.config.election_timeout());

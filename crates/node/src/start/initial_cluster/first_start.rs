@@ -125,6 +125,8 @@ impl FirstStart {
         Self::new(settings, Phase::FindingId(None))
     }
 
+    /// Creates the machine in `phase`, with a question for the member list at each peer URL of the other initial
+    /// members.
     fn new(settings: Settings, phase: Phase) -> Self {
         let members = settings.initial.members.iter();
         let others = members.filter(|(name, _)| **name != settings.name);
@@ -138,7 +140,8 @@ impl FirstStart {
         }
     }
 
-    /// Returns the next step.
+    /// Returns the next step: a question to send, a wait for responses, or the decision once all are in. A member that
+    /// bootstraps goes ahead at its deadline even if some have not responded.
     pub fn poll(&mut self, now_ms: u64) -> Step {
         let is_founding = matches!(self.phase, Phase::Founding { .. });
         // A joining member asks for member lists one at a time. All other questions are sent at once.
@@ -170,7 +173,8 @@ impl FirstStart {
         }
     }
 
-    /// Takes the response to a question.
+    /// Takes the response to a question. A failure or an empty member list only counts as that question being answered.
+    /// `same_addresses` compares peer URLs by their resolved addresses.
     pub fn handle_response(
         &mut self,
         now_ms: u64,
@@ -195,8 +199,9 @@ impl FirstStart {
         }
     }
 
-    /// Takes another member's list. When bootstrapping, fails if it shows that this member has run before. When
-    /// joining, looks for this member's ID in it.
+    /// Takes another member's list. When bootstrapping, fails if it shows that this member has run before, and
+    /// otherwise shortens the wait for the remaining responses. When joining, looks for this member's ID in it, and
+    /// moves on to the version check if it is there.
     fn handle_members(
         &mut self,
         now_ms: u64,

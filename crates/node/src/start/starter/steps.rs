@@ -31,7 +31,9 @@ const FULL_DISK_PAUSE: Duration = Duration::from_secs(5);
 const UNREAD_ARCHIVE: &str = "with --backup-guard or --backup-restore, a cluster is bootstrapped only when its archive can be read";
 
 impl Round<'_> {
-    /// Runs the steps of one decision. Returns the end of the start, or `None` if the next decision is due.
+    /// Runs the steps of one decision. Returns `None` if the next decision is due, and otherwise the outcome of the
+    /// start: the opened directory, or the reason to exit. The outer error is a failed step, from which the start may
+    /// still recover.
     pub(super) fn perform(
         &mut self,
         decision: &Decision,
@@ -70,6 +72,7 @@ impl Round<'_> {
                 Step::Convert => self.take_over(decision.start.clone())?,
                 Step::Write => machine.write(dir, decision.plan)?,
                 Step::Open(start) => return Ok(Some(Ok(self.open(start, decision)?))),
+                // The refusal prints a revision that has just been corrected, so decide again to get the new message.
                 Step::Refuse(_) if machine.complete_revision(dir, decision.plan) => Step::Poll,
                 Step::Refuse(error) => return Err(error),
                 Step::Exit => return Ok(Some(Err(self.exit(&decision.detail)))),
@@ -77,6 +80,8 @@ impl Round<'_> {
         }
     }
 
+    /// Returns the last failure as the reason to exit. Logs `detail` as the reason against a rejoin, unless it is
+    /// empty.
     fn exit(&mut self, detail: &str) -> Stop {
         if !detail.is_empty() {
             tracing::error!(reason = detail, "this member cannot rejoin");
@@ -85,6 +90,8 @@ impl Round<'_> {
         cause.unwrap_or(Stop::Exit(ExitReason::Fatal(Failure::Panic)))
     }
 
+    /// Asks the other initial members whether this one may bootstrap or join their cluster, and returns how it starts.
+    /// Warns if `--backup-restore` is set but does not apply.
     fn ask_initial_cluster(&self) -> Result<Start, StartError> {
         let flags = self.starter.machine.flags();
         let restores = self
@@ -100,7 +107,7 @@ impl Round<'_> {
         initial_cluster::ask_others(&self.asker, flags.initial_cluster()?)
     }
 
-    /// Converts an etcd data directory, and then locks the result.
+    /// Converts an etcd data directory. Then locks the result, and links the database under etcd's file name.
     fn take_over(&mut self, start: Start) -> Result<Step, StartError> {
         let config = self.ctx.config;
         let waits = self.ctx.waits_for_data_dir;
@@ -195,8 +202,9 @@ impl Round<'_> {
 
     /// Restores the member from `--initial-snapshot`, or else from the archive.
     fn restore(&mut self) -> Result<Step, StartError> {
+        // The restore uses this to check whether any of the archived members is still running.
         let is_running = |cluster_id, members: Vec<Vec<String>>| {
-            // Members that have had no leader only wait for the state of an earlier restore.
+            // Members that have never had a leader do not count: they are only waiting for a restored state.
             let runs_in_cluster = |answer: &Answer| {
                 answer.has_had_leader()
                     && matches!(&answer.reply, Reply::Members(list) if list.cluster_id.0 == cluster_id)
@@ -215,7 +223,9 @@ impl Round<'_> {
         })
     }
 
-    /// Opens the directory, and defragments the database as configured.
+    /// Opens the directory for the member, and ends this start. Also starts the cache warm-up, handles the files left
+    /// from a conversion, warns about ignored restore flags and unsafe file systems, and defragments the database as
+    /// configured.
     fn open(&mut self, start: Start, decision: &Decision) -> Result<OpenedDir, StartError> {
         let StartContext {
             config, restore, ..
@@ -285,7 +295,8 @@ impl Round<'_> {
     }
 }
 
-/// Makes one attempt to have this member added as a learner.
+/// Makes one attempt to have this member added as a learner, by the members of `--join` or the `voters`. Once the
+/// cluster lists it, checks that it may join. `Admission::Refused` means that the caller must wait and try again.
 fn enrol(asker: &Asker<'_>, voters: &[Voter]) -> Result<Admission, StartError> {
     let mut urls = url_texts(&asker.config.healing().join);
     urls.extend(Voter::urls_of(voters).concat());

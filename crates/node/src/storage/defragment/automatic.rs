@@ -57,6 +57,7 @@ pub(crate) fn run_defragment_thread(
         // A database that has shrunk by a quarter since the failure may fit now, so it is retried at once.
         let is_backing_off =
             Instant::now() < retry_at && in_use_bytes() >= bytes_at_failure / 4 * 3;
+        // While a compaction is running, wait for its end, because it changes the size in use.
         if is_backing_off || (!has_compacted && handles.view.is_compacting()) {
             continue;
         }
@@ -89,8 +90,9 @@ pub(crate) fn run_defragment_thread(
     }
 }
 
-/// Lowers the reported size to the size in use if the reported size has reached 90% of the quota, but the size in use
-/// has not. Alerts compare the reported size with the quota.
+/// Lowers the reported database size, which is a high-water mark, to the size in use. It does so only if the reported
+/// size has reached 90% of the quota and the size in use has not, because alerts compare the reported size with the
+/// quota.
 fn lower_reported_size(stores: &StoreHandles) {
     let total_bytes = stores.backend.sizes().total_bytes;
     let is_near = |limit: i64| total_bytes >= limit.unsigned_abs() / 10 * 9;
@@ -137,7 +139,7 @@ impl Defragmenter {
         }
     }
 
-    /// Updates `held_bytes`. A file holds no more than its size, and at least half of that.
+    /// Raises `held_bytes` to the reported size, and keeps it between half of the file's size and its full size.
     fn note_size(&mut self, backend: &Backend) {
         if let Ok(file_bytes) = backend.disk_bytes() {
             let held_bytes = self.held_bytes.max(backend.sizes().total_bytes);
@@ -145,7 +147,8 @@ impl Defragmenter {
         }
     }
 
-    /// Defragments if that is due. `between_steps` gets the duration of each step; if it breaks, the work is cancelled.
+    /// Defragments if that is due. `needed_bytes` is the size in use that is expected before the next compaction.
+    /// `between_steps` gets the duration of each step; if it breaks, the work is cancelled.
     fn run_if_due(
         &mut self,
         backend: &Backend,
@@ -162,8 +165,9 @@ impl Defragmenter {
         })
     }
 
-    /// Returns true if the file has held far more than `needed_bytes`, or if it has an older format and `gain_bytes_min` in use. A
-    /// damaged database is due exactly when none of its values is known to be damaged.
+    /// Returns true if the file has held far more than `needed_bytes`, or if it has an older format and
+    /// `gain_bytes_min` in use. A damaged database is due exactly when none of its values is known to be damaged, since
+    /// the copy may then get rid of the damaged page.
     fn is_due(&self, backend: &Backend, needed_bytes: u64) -> bool {
         if backend.has_damage() {
             return backend.damaged_values().is_empty();

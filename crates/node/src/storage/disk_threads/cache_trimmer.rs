@@ -27,7 +27,8 @@ impl CacheTrimmer {
         }
     }
 
-    /// Frees the events from before the last round, and the cached values that are unused.
+    /// Runs one round: frees the watch events from before the previous round. Every `ROUNDS_PER_SEARCH` rounds, it also
+    /// frees the cached values that are unused.
     pub fn trim(&mut self, stores: &CurrentStores) {
         let reader = stores.reader();
         let events = reader.event_log();

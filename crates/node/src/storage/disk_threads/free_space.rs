@@ -58,7 +58,8 @@ impl SpaceWatch {
         let warn_bytes = (quota_bytes.unsigned_abs() / 4).clamp(WARN_BYTES_MIN, WARN_BYTES_MAX);
         let fullness = match free_bytes {
             ..FULL_BYTES => Fullness::Full,
-            // A state is left only with a margin, so that the log has no line for each check.
+            // A state is left only with a margin, so that free space near a threshold does not log a line at each
+            // check.
             FULL_BYTES..WARN_BYTES_MIN => (*logged).max(Fullness::Low),
             _ if free_bytes < warn_bytes => Fullness::Low,
             _ if free_bytes < warn_bytes + warn_bytes / 2 => (*logged).min(Fullness::Low),

@@ -39,9 +39,10 @@ impl PathCheck {
         }
     }
 
-    /// Describes the loss, if a path no longer leads to an open file.
+    /// Returns a description of the loss if a WAL segment or the database is open, but no longer at its path: it was
+    /// deleted, moved or hidden by a mount. Returns `None` if all are in place.
     pub(crate) fn find_loss(&self) -> Option<String> {
-        // This creates the link again if only that was deleted.
+        // Resolving recreates the database's symbolic link if only the link was deleted.
         let _ = self.disk.resolve(&self.link);
         let path = self.disk.find_lost_file(|path| self.paths_of(path))?;
         Some(format!(
@@ -85,7 +86,8 @@ impl FileWatch {
         }
     }
 
-    /// Reacts to a deleted segment as to a damaged one: after a snapshot, no start needs it.
+    /// Looks for a deleted WAL segment, and reports each one once. The raft loop treats it like a damaged one: it takes
+    /// a snapshot, after which no restart needs the segment.
     fn check_closed_segments(&mut self) {
         let Some(missing) = self.find_missing_segment() else {
             return;
@@ -100,7 +102,7 @@ impl FileWatch {
         }
     }
 
-    /// Returns the newest closed segment that is missing.
+    /// Returns the newest closed segment that is missing; `None` if there is none, or if the WAL's writer is busy.
     fn find_missing_segment(&self) -> Option<PathBuf> {
         let closed = || Some(self.wal.try_lock_for(WRITER_WAIT)?.closed_segments());
         let is_missing = |path: &PathBuf| matches!(self.paths.disk.exists(path), Ok(false));

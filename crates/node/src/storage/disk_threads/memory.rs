@@ -19,6 +19,7 @@ impl MemoryWatch {
         }
     }
 
+    /// Fits the cache's capacity to the memory that is available now, and logs if the memory limit has changed.
     pub(super) fn check(&mut self) {
         let memory = self.gauge.measure();
         let backend = self.stores.backend();

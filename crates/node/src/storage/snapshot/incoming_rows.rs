@@ -39,7 +39,7 @@ impl IncomingRows {
         let (result_sender, load_result) = sync_channel(1);
         let load = move || {
             let result = load_rows(&this, number, &batches);
-            // Whoever gets the result may assume that the job holds nothing else.
+            // Release these first: the receiver of the result may assume that the job no longer holds anything else.
             drop((this, batches));
             let _ = result_sender.send(result);
         };
@@ -122,7 +122,8 @@ fn load_rows(
     number: u64,
     batches: &Receiver<Vec<TableRow>>,
 ) -> LoadResult {
-    // A lower priority would starve the load beside busy programs. Threads that start from here inherit the time slice.
+    // The priority is not lowered, because busy programs would then starve the load. A longer time slice lets other
+    // threads preempt it at once instead, and the threads that it starts inherit that.
     lengthen_time_slice();
     let snapshot_dir = &receiver.snapshot_dir;
     let load = BulkLoad::begin(

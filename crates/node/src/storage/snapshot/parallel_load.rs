@@ -44,6 +44,7 @@ enum Indexer<'scope> {
 }
 
 impl<'scope> Indexer<'scope> {
+    /// Starts the thread that builds the index. If the system refuses it, `add` does the work on the calling thread.
     fn start(scope: &'scope Scope<'scope, '_>, options: &'scope Options) -> Self {
         let (batches, queue) = sync_channel(QUEUED_BATCHES_MAX);
         match spawn_thread(scope, "index-image", move || build_index(options, &queue)) {

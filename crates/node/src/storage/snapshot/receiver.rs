@@ -79,6 +79,8 @@ impl SnapshotReceiver {
             }
             Err(why) => {
                 tracing::warn!(error = %why, path = %image.display(), "rejected a Raft snapshot from the leader");
+                // A rejected database has already been removed. An image with this index may have been received before,
+                // and still be needed, so the member decides about it.
                 if !SnapshotDir::is_database(image) {
                     self.queue.push(Event::SnapshotRejected(index));
                 }
@@ -128,7 +130,9 @@ impl SnapshotReceiver {
 
     /// Replaces the database with the received snapshot at `index`, and restores all stores from it, as a start does.
     ///
-    /// A database that was loaded from rows is renamed over the old one. An image is first checked and loaded into a new one.
+    /// A database that was loaded from rows is renamed over the old one, and `key_index` is the index that was built
+    /// with it, if that is still available. An image is first checked and loaded into a new database, which also builds
+    /// its index.
     pub(crate) fn restore(
         &self,
         index: u64,
@@ -142,7 +146,8 @@ impl SnapshotReceiver {
         (self.restore)(&backend, &self.recovery, key_index).map_err(Failure::RestoreSnapshot)
     }
 
-    /// Removes the received files of a snapshot that is no longer needed.
+    /// Removes the received files of a snapshot that is no longer needed. They are renamed at once, and removed on the
+    /// pool, so that the raft loop does not wait for that.
     pub(crate) fn discard_received(&self, index: u64) {
         let log_failure = move |e: io::Error| {
             tracing::warn!(error = %e, index, "cannot remove the database file of a Raft snapshot");
@@ -226,7 +231,8 @@ impl IncomingSnapshot {
         }
     }
 
-    /// Makes the file durable for this index. Returns its path, and the key index if it has rows.
+    /// Makes the received file durable as the snapshot at log index `index`. Returns its path, and for the row format
+    /// also the key index that was built meanwhile.
     fn persist(mut self, index: u64) -> io::Result<(PathBuf, Option<LoadedKeys>)> {
         // A snapshot that is too short to detect its format counts as an image.
         if let Payload::Unknown(first_bytes) = &mut self.payload {
@@ -267,6 +273,7 @@ impl IncomingSnapshot {
 }
 
 impl SnapshotFile for IncomingSnapshot {
+    /// Stores the next bytes. The first ones are buffered until they suffice to detect the format.
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         match &mut self.payload {
             Payload::Unknown(first_bytes) => {

@@ -48,11 +48,14 @@ impl SnapshotEncoder {
         Box::new(move |wanted| this.open(txn, wanted))
     }
 
-    /// Returns a throttled reader of a snapshot. The calling thread reads it, and keeps its CPU share: it restores redundancy.
+    /// Returns a throttled reader of the state that `txn` sees: rows for a Quorate member, and a bbolt image for etcd.
+    /// The calling thread reads it. Its priority is not lowered, because the transfer restores the cluster's
+    /// redundancy.
     fn open(&self, txn: ReadTxn, wanted: WantedData) -> io::Result<OpenedSnapshot> {
         lengthen_time_slice();
         match wanted {
-            // Every release reads rows, so a failed transfer is no reason for an image, which needs twice the follower's disk space.
+            // Quorate members get rows even if the transport asks for an image after a failed transfer: every release
+            // reads rows, and an image needs twice the disk space on the follower.
             WantedData::Rows | WantedData::ImageForQuorate => Ok(OpenedSnapshot {
                 form: SnapshotFormat::Rows,
                 bytes: None,
@@ -66,7 +69,8 @@ impl SnapshotEncoder {
         }
     }
 
-    /// Measures an image, and returns a throttled reader of it.
+    /// Computes the size of a bbolt image in throttled steps, and returns a throttled reader of the image. Fails if the
+    /// member begins to shut down meanwhile.
     fn open_image(&self, mut sizer: BboltSizer) -> io::Result<OpenedSnapshot> {
         let mut throttle = self.new_throttle();
         let failed = |error: ImageError| {
@@ -114,7 +118,8 @@ impl SnapshotSource for NoSource {
     }
 }
 
-/// Stops this member if the error says that its database cannot be read. For damage the member decides that itself.
+/// Stops this member if the error says that its database cannot be read. Corruption is exempt, because the member
+/// decides by itself how to react to that.
 fn stop_if_unreadable(queue: &Queue, error: &ImageError) {
     let is_damage = matches!(
         error,
@@ -147,7 +152,8 @@ struct SnapshotThrottle {
 }
 
 impl SnapshotThrottle {
-    /// Runs `work`, then sleeps if the throttle asks for a pause and the log is not long.
+    /// Runs `work`, then sleeps if the throttle asks for a pause. It does not sleep while the Raft log is long, because
+    /// the entries after the snapshot could be compacted before it has arrived.
     fn run<T>(&mut self, work: impl FnOnce() -> T) -> T {
         let started = Instant::now();
         let result = self.span.in_scope(work);

@@ -15,7 +15,8 @@ use crate::config::{Config, Scheme, Url};
 /// Time in which another member must respond. One that does not counts as stopped.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Checks the certificate of the member `own_id`, and the connections to those of the other `members` that run.
+/// Checks the certificate of the member `own_id`, and the connections to those of the other `members` that are running.
+/// The connections are checked only if all their URLs use HTTPS. Nothing is checked if the member will run alone.
 ///
 /// # Errors
 /// Returns the reason if the others must reject its certificate, or if TLS fails with all that respond.
@@ -24,7 +25,7 @@ pub(super) fn check(config: &Config, own_id: u64, members: &[ClusterMember]) -> 
     if others.is_empty() || config.force_new_cluster {
         return Ok(());
     }
-    // During a move, only the listed URLs may be dialed; see `PeerAddresses`.
+    // With `--update-peer-urls`, the stored URLs are outdated, and only those in `--initial-cluster` may be dialed.
     let urls_of = |member: &ClusterMember| match &config.healing().new_peer_urls {
         Some(listed) => listed.get(&member.name).cloned().unwrap_or_default(),
         None => member.peer_urls.clone(),
@@ -44,14 +45,15 @@ fn https_host(url: &str) -> Option<String> {
     (url.scheme() == Scheme::Https).then(|| url.host().to_owned())
 }
 
-/// Checks that this member's certificate is valid for one of `urls`, at which the others connect to it.
+/// Checks that this member's certificate is valid for one of `urls`, at which the others connect to it. A URL without
+/// TLS passes the check. An unknown issuer is only a warning, because the others may have different trusted CAs.
 fn check_certificate(config: &Config, urls: &[String]) -> Result<(), String> {
-    // Without such a listener, a proxy shows its own certificate.
+    // Without a TLS listener, any TLS ends at a proxy, which presents its own certificate.
     if !config.listen_peer_urls.iter().any(Url::is_tls) {
         return Ok(());
     }
     let mut options = config.peer_tls.options.clone();
-    // These rules are about the other members, which have rules of their own.
+    // These options restrict the certificates that this member accepts. The other members have their own settings.
     options.allowed_cns.clear();
     options.allowed_hostnames.clear();
     options.crl_file = None;

@@ -27,7 +27,8 @@ pub(crate) fn client_urls(listeners: &Listeners) -> Vec<String> {
     for_grpc.map(|(listener, _)| url_of(listener)).collect()
 }
 
-/// Puts the ports of the listeners into the advertised URLs with port 0, also in the initial cluster.
+/// Replaces port 0 in the advertised URLs, and in this member's URLs in `--initial-cluster`, with the ports that the
+/// listeners have got. If `--initial-cluster` is unset, it becomes this member alone, at those URLs.
 pub(crate) fn advertise(listeners: &Listeners, config: &mut Config) {
     let peer_urls: Vec<_> = listeners.peers.iter().map(url_of).collect();
     let replace = |urls: &[Url], bound: &[String]| {

@@ -35,7 +35,8 @@ pub(crate) fn run(config: &Config, logger: &Logger) -> ExitCode {
     ExitCode::from(u8::from(check.failure.is_some()))
 }
 
-/// Checks the settings and the credentials as a start does, and then finds the plan for the data directory.
+/// Checks the settings and the credentials as a start does, and then finds the plan for the data directory. A member
+/// without data that uses discovery gets no plan, because its initial cluster is unknown.
 fn check(mut config: Config, logger: &Logger) -> Result<Check, StartError> {
     platform_check::check(&config).map_err(StartError::Setup)?;
     lifetime::check_settings(&config)?;

@@ -68,7 +68,7 @@ pub(crate) struct BoundServer {
 }
 
 impl BoundServer {
-    /// Prepares the API server on open listeners.
+    /// Prepares the API server on open listeners, and the log lines that announce them once it serves.
     pub(crate) fn new(
         config: &Config,
         listeners: Vec<(Listener, Traffic)>,
@@ -93,6 +93,7 @@ impl BoundServer {
         server.set_memory_release(release_idle_memory);
         server.set_http_options(http_options(config, &parts.handles.auth));
         if host == Host::Other {
+            // A client of an embedded member may run on the very thread that waits for the stop.
             server.stop_without_clients();
         }
         Self {
@@ -110,8 +111,8 @@ pub(crate) struct RunningServer {
 }
 
 impl RunningServer {
-    /// Stops the API server: lets running calls finish, and waits for the connection threads. Calls `on_late` if they
-    /// are still running after `DRAIN_BEFORE_TRANSFER`.
+    /// Stops the API server: lets running calls finish, and waits for the connection threads when `self` is dropped at
+    /// the end. Calls `on_late` before that if they are still running after `DRAIN_BEFORE_TRANSFER`.
     pub(crate) fn close(self, on_late: impl FnOnce()) {
         self.stop.stop();
         let late_at = Instant::now() + DRAIN_BEFORE_TRANSFER;
@@ -158,6 +159,8 @@ pub(crate) fn start_connection_threads(
         options.seed = options.seed.wrapping_add(index as u64);
         let instrumentation = bound_server.instrumentation.clone();
         let serve = move |on_started: &dyn Fn()| {
+            // A read of the database file would block all connections of this thread, so debug builds assert that none
+            // happens.
             quorate_backend::forbid_file_reads();
             let insight = parts
                 .extras

@@ -117,6 +117,7 @@ pub fn start(flags: &[&str]) -> Result<Server, Error> {
         .name("start".to_owned())
         .stack_size(TXN_STACK_BYTES)
         .spawn(move || {
+            // The temporary data directory is removed once the member has stopped.
             caller.in_scope(|| thread.run());
             drop(temporary_dir);
         })
@@ -131,7 +132,7 @@ pub fn start(flags: &[&str]) -> Result<Server, Error> {
             peer_addresses: None,
         }),
         Err(error) => {
-            // A panic is the error already.
+            // A panic of the thread has already been turned into `error`.
             let _ = thread.join();
             Err(start_error(error))
         }
@@ -178,7 +179,8 @@ pub fn start_cluster(count: usize, flags: &[&str]) -> Result<Vec<Server>, Error>
     (1..=count).map(start_member).collect()
 }
 
-/// Reads the flags after the defaults, and logs the warnings about them.
+/// Parses `DEFAULT_FLAGS` followed by the caller's flags, and logs the warnings about them. Rejects flags that do not
+/// start a member or that affect the whole process. Turns off profiles, and also repairs unless a flag requests them.
 fn load_config(flags: &[&str], logger: &Logger) -> Result<Config, String> {
     let defaults = DEFAULT_FLAGS.map(|(name, value)| format!("--{name}={value}").into());
     let args = ["quorate".into()].into_iter().chain(defaults);
@@ -321,7 +323,8 @@ impl Server {
 
     fn join(&mut self) {
         if let Some(thread) = self.thread.take() {
-            // A member that has ended takes no event, and its phase shows a panic.
+            // Both errors can be ignored. A member that has ended needs no event, and `stop` detects a panic by the
+            // phase.
             let _ = self.events.send(MainEvent::Stop);
             let _ = thread.join();
         }

@@ -49,6 +49,8 @@ struct Link<F> {
 }
 
 impl<F: Fn() -> Result<Option<Backups>, String> + Send + Sync> InsightLink for Link<F> {
+    /// Sends a request about `topic` to another member. Fails at once if it is not connected, and with
+    /// `MemberError::Foreign` if it does not support the request.
     fn ask_member(
         &self,
         id: MemberId,

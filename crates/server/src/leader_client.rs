@@ -69,6 +69,7 @@ impl LeaderClient for PeerLeaderClient {
         })
     }
 
+    /// Returns the member that responds at `urls`, if there is one other than `except`.
     fn member_at(
         &self,
         urls: Vec<String>,

@@ -36,6 +36,9 @@ pub(crate) struct Program<'a> {
 }
 
 /// Runs a member until it ends for good, and returns why. An error means that its last start has failed.
+///
+/// Each round of the loop opens the data directory, starts the member, and serves until it ends. Another round follows
+/// if the starter can recover from that end, such as by a repair, or if the node has asked for a restart.
 pub(crate) fn run(config: Config, program: &mut Program<'_>) -> Result<ExitReason, StartError> {
     let span = tracing::info_span!("start", name = config.name);
     check_settings(&config)?;
@@ -75,6 +78,7 @@ pub(crate) fn run(config: Config, program: &mut Program<'_>) -> Result<ExitReaso
         let exit_reason = member.run(&mut ports, program.event_receiver, on_ready)?;
         if let Some(stop) = member.report_exit(&mut starter, exit_reason) {
             if program.host == Host::Own {
+                // The process is about to exit, so it does not wait for the member's threads.
                 member.abandon();
             }
             break stop;
@@ -124,7 +128,8 @@ fn open(
         restore: recovery::restore_with_index,
         waits_for_data_dir: program.host == Host::Own,
     };
-    // Looking for a stop also drops the events that the last node has left.
+    // Polling for a stop request also discards the events that the previous node has left. The request is remembered,
+    // because polling consumes it.
     let has_stop = Cell::new(false);
     let is_stopping = || {
         let mut events = program.event_receiver.try_iter();

@@ -106,6 +106,7 @@ impl Listeners {
     }
 
     /// Opens one listener for each distinct address in `urls`. An address that occurs with and without TLS accepts both.
+    /// `kind` names the group of listeners, under which the chosen ports are remembered.
     fn listen(
         &mut self,
         config: &Config,

@@ -9,9 +9,11 @@ use quorate_server::log::{Level, Logger, Options, Record};
 /// Variable with another socket of the journal than the usual one.
 const JOURNAL_SOCKET_VARIABLE: &str = "QUORATE_JOURNAL_SOCKET";
 
+/// Runs a proxy if the arguments name one. Otherwise loads the configuration, starts the log, and runs a member.
 fn main() -> ExitCode {
     #[cfg(target_os = "linux")]
     allocator::disable_huge_pages();
+    // The allocator is configured again below, once the memory limit is known.
     #[cfg(feature = "allocator")]
     allocator::configure(u64::MAX);
     quorate_dns::use_builtin_lookups();
@@ -35,6 +37,7 @@ fn main() -> ExitCode {
     let logger = match Logger::start_with(&config.log, &outputs) {
         Ok(logger) => logger,
         Err(error) => {
+            // The configured log cannot be opened, so the error goes to a default one.
             let line = Record::new(Level::Warn, "failed to verify flags").error(&error);
             if let Ok(logger) = Logger::start(&Options::default()) {
                 logger.write(&line);

@@ -173,15 +173,18 @@ impl RunningMember {
         })
     }
 
-    /// Serves clients from the moment that the member is ready, and calls `on_ready` then. On a request to stop it closes
-    /// the API server and then stops the raft loop. Returns when the raft loop has ended.
+    /// Serves clients from the moment that the member is ready and its root user is set up, and calls `on_ready` then.
+    /// On a request to stop or restart, it closes the API server and then stops the raft loop. Returns when the raft
+    /// loop has ended.
+    ///
+    /// Between events, a member that has its own process samples the load, and adapts the scheduling policy to it.
     pub(crate) fn run(
         &mut self,
         ports: &mut Ports,
         events: &Receiver<MainEvent>,
         mut on_ready: impl FnMut(),
     ) -> Result<ExitReason, StartError> {
-        // The policy concerns all threads of the process.
+        // The scheduling policy affects all threads of the process, so an embedded member must not change it.
         let (mut scheduling, mut interval) = match self.host {
             Host::Own if self.config.extras().schedules_batches => {
                 (Some(Scheduling::of_process()), SAMPLE_INTERVAL)
@@ -247,7 +250,8 @@ impl RunningMember {
         Ok(())
     }
 
-    /// Tells the starter of the member's end. Returns the reason if that is final.
+    /// Decides what follows the member's end. Returns the reason if that is final, and `None` if the member starts
+    /// again. A requested stop is final, a requested restart is not, and the starter decides about any other end.
     pub(crate) fn report_exit(
         &self,
         starter: &mut Starter,
@@ -261,7 +265,8 @@ impl RunningMember {
         starter.handle_exit(exit_reason, self.node.handles(), self.has_served)
     }
 
-    /// Takes a sample of the load, and returns the time until the next.
+    /// Takes a sample of the load, adapts the threads' scheduling policy and the batching of linearizable reads to it,
+    /// and returns the time until the next sample.
     fn adapt_to_load(&self, scheduling: &mut Scheduling) -> Duration {
         let most_waiting = self.parts.mailboxes.take_waiters_peak();
         let is_sole_voter = self.parts.handles.view.reads_are_linearizable();

@@ -34,7 +34,9 @@ pub(crate) struct Starting<'a> {
 }
 
 impl Ports {
-    /// Opens all listeners with their certificates.
+    /// Opens all listeners with their certificates, and completes `config`: with self-signed certificates, with the
+    /// bound ports of an embedded member, and with the initial cluster from discovery. `threads` is the number of
+    /// connection threads.
     pub(crate) fn open(
         mut config: Config,
         logger: &Logger,
@@ -108,15 +110,17 @@ impl start::Host for Starting<'_> {
         listeners.map_err(|error| error.to_string())
     }
 
+    /// Adapts the ports to a plan of the start. During a wait or a repair, the client listeners are closed. During any
+    /// plan that may take long, the metrics listeners respond to probes. Returns false if the member was asked to stop.
     fn announce(&mut self, plan: Plan, reason: &str) -> bool {
         match plan {
-            // Clients should turn to the other members.
+            // Closing the listeners makes clients turn to the other members.
             Plan::Repair(_) | Plan::Wait | Plan::WaitForRoom => {
                 self.ports.listeners.clients.clear();
                 self.ports.show(reason);
             }
             Plan::Restore | Plan::TakeOver | Plan::InstallCopy => self.ports.show(reason),
-            // The wait that follows these plans reports their outcome.
+            // These plans keep the reason that is shown. The wait that follows a failed attempt sets a new one.
             Plan::Rejoin(_) | Plan::AddItself | Plan::ReadArchive | Plan::CopySource => {
                 self.ports.show("")
             }

@@ -151,6 +151,7 @@ fn handshake_threads(endpoint: &str, threads: usize) -> Result<Vec<RuntimeThread
     runtimes.map_err(|error| format!("cannot start a thread: {error}"))
 }
 
+/// Logs the TLS settings under etcd's `message`, unless no certificate is configured.
 fn log_options(logger: &Logger, message: &'static str, options: &TlsOptions) {
     if !options.is_empty() {
         logger.write(

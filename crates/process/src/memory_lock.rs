@@ -23,7 +23,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Bytes of the file in one mapping. Other threads may wait for new memory while one mapping is being locked.
 const MAPPING_BYTES: usize = 16 << 20;
 
-/// Locks each page of the process from its first use on.
+/// Locks each page of the process from its first use on. First raises the limit of locked memory to its maximum.
 ///
 /// # Errors
 /// Returns an error if the locked memory of the process is limited. Reserved addresses count against the limit, so any
@@ -111,6 +111,7 @@ struct LockedFile {
 
 impl LockedFile {
     /// Maps and locks the whole file at `path` in RAM, unless it is the same file with the same length as last time.
+    /// The mappings of a file that has only changed its length are reused.
     fn update(&mut self, path: &Path) -> io::Result<()> {
         let file = File::open(path)?;
         let metadata = file.metadata()?;
@@ -156,6 +157,7 @@ struct Mapping {
 }
 
 impl Mapping {
+    /// Creates a mapping at an address that the kernel chooses. The parameters are those of `mmap`.
     fn new(
         len: usize,
         protection: c_int,

@@ -79,7 +79,7 @@ fn extend_while_working(
         if now.processor_ticks >= before.processor_ticks + PROGRESS_TICKS_MIN
             || now.disk_bytes >= before.disk_bytes + PROGRESS_BYTES_MIN
         {
-            // The message of readiness logs a socket that does not work.
+            // A failure is not logged here, because `notify_systemd` reports a socket that does not work.
             let _ = send(socket, EXTEND_TIMEOUT);
         }
         before = now;

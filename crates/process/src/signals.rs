@@ -28,7 +28,7 @@ static IS_STARTED: AtomicBool = AtomicBool::new(false);
 
 /// Starts a thread that waits for the first SIGTERM or SIGINT. After [`set_started`] the thread calls `on_signal`.
 /// Before that the signal ends the process at once, because the start may be waiting for another process or for other
-/// members.
+/// members. Also disables the signals in `IGNORED`.
 ///
 /// # Errors
 /// Returns an error if the system cannot start the thread or install the handlers.
@@ -89,6 +89,7 @@ pub fn exit_by_received_signal() {
     let _ = kill_process(getpid(), signal);
 }
 
+/// Restores the default action of a signal, so that it ends the process instead of reaching tokio's handler.
 #[expect(
     unsafe_code,
     reason = "the default action of a signal can be had from the C library alone"

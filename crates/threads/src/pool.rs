@@ -99,10 +99,11 @@ impl ThreadPool {
         self.shared().submit(Job { name, work }, Wait::Allowed)
     }
 
-    /// Does the same for a job that another job waits for. It cannot wait for a thread itself, since that one may never be free.
+    /// Queues a job that another job on this pool waits for. It must get a thread at once, because all busy threads may
+    /// be waiting for it.
     ///
     /// # Errors
-    /// Also if no thread is free and none can be started.
+    /// The pool is stopped, or no thread is free and none can be started. The job is dropped then.
     pub fn spawn_at_once(
         &self,
         name: &'static str,
@@ -231,6 +232,7 @@ impl Shared {
         self.has_ended.notify_all();
     }
 
+    /// Runs a job, during which the thread has the job's name. A panic of the job does not end the thread.
     fn run_job(&self, job: Job) {
         let has_own_name = job.name != self.options.name;
         if has_own_name {

@@ -94,6 +94,7 @@ mod linux {
         let _ = unsafe { libc::sched_setscheduler(thread, policy, &raw const usual) };
     }
 
+    /// Returns the CPU time that the calling thread has used; `None` if it cannot be read.
     pub(crate) fn thread_cpu_time() -> Option<Duration> {
         let mut time = libc::timespec {
             tv_sec: 0,

@@ -89,8 +89,8 @@ impl TimeShare {
     /// Counts a step of work that took `worked`, and returns the pause that keeps the work within its share of the
     /// time. Short pauses are added up, and returned later as one.
     fn delay_after(&mut self, writes: &WriteLatency, worked: Duration) -> Duration {
-        // At the smallest share, the work cannot be slowed down any further. Writes then count for the usual latency
-        // again, so a heavier load or a slower disk does not slow the work down forever.
+        // Writes during this work must not raise the estimate of the usual latency, unless the work is already at its
+        // smallest share. Otherwise a heavier load or a slower disk would keep it throttled forever.
         if self.percent > SHARE_PERCENT_MIN {
             writes.mark_disturbed();
         }

@@ -173,10 +173,12 @@ impl CompactionJob {
                 progress => return Ok(progress),
             },
             State::Index { .. } => self.compact_index(),
+            // The rows cannot be scanned past a damaged page of the file, so they are left to a later compaction.
             State::Rows { .. } if self.shared.backend.damaged_page().is_some() => self.give_up(),
             State::Rows { .. } => self.compact_rows()?,
             State::Relocating { hash, job } => {
                 let hash = *hash;
+                // The relocation's `step` returns true while it has more to do.
                 if !self.relocates || !job.step()? {
                     self.finish(hash)?;
                 }
@@ -235,7 +237,8 @@ impl CompactionJob {
         });
     }
 
-    /// Compacts the next part of the key index. After the last part, moves on to the rows of the backend.
+    /// Compacts the next part of the key index, and collects in `kept` the revisions up to the compact revision whose
+    /// rows must stay. After the last part, moves on to the rows of the backend.
     fn compact_index(&mut self) {
         let State::Index { from, kept } = &mut self.state else {
             unreachable!("called in this state only");
@@ -307,14 +310,17 @@ impl CompactionJob {
                 visitor(revision, tombstone, record, record.len())
             })
         } else {
+            // Without a hash, only each row's revision and size matter. `visit_heads` does not read large values.
             txn.visit_heads(*from, to, visitor)
         };
         drop(txn);
         if let Err(error) = scanned {
+            // `gets_around` is true if the error comes from damage after which other rows can still be read.
             if !self.shared.backend.gets_around(&error) {
                 return Err(error.into());
             }
-            // A damaged value that another reader finds fails this transaction too, even if it reads only heads.
+            // The next step scans only heads, from the row after `last`. That scan can fail in the same way, when
+            // another reader finds a damaged value meanwhile, and is then retried too.
             self.keeps_hash = false;
             if last.is_none() {
                 return Ok(());
@@ -357,6 +363,7 @@ impl CompactionJob {
 
     /// Stores that the compaction has finished, and stores its hash if `keeps_hash` is set.
     fn finish(&mut self, hash: u32) -> Result<(), Error> {
+        // If jobs ran out of order, a later one has already stored a higher revision, which must not go back.
         if self.shared.finished_compaction.load(Ordering::Acquire) < self.revision {
             let mut txn = self.shared.backend.maintenance()?;
             txn.put(

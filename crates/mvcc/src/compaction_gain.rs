@@ -11,7 +11,8 @@ const ROW_BYTES: u64 = 17 + 16;
 /// Number of index chunks in one step.
 const STEP_CHUNKS: usize = 128;
 
-/// A survey in steps. It is valid while the compact revision stays the same.
+/// An estimate of the bytes that a compaction at each revision would free. It is computed in steps, by a survey of the
+/// key index, and is valid while the compact revision stays the same.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct CompactionGain {
@@ -29,7 +30,7 @@ pub struct CompactionGain {
 }
 
 impl CompactionGain {
-    /// Begins a survey of the current history.
+    /// Begins a survey of the current history. Keys deleted after revision `since` count for `deleted_bytes`.
     pub fn new(reader: &Reader, since: i64) -> Self {
         Self {
             revisions: (reader.compact_revision(), reader.current_revision()),
@@ -77,7 +78,8 @@ impl CompactionGain {
         None
     }
 
-    /// Adds the size of each row of a key to the part of the history whose compaction frees it.
+    /// Adds the size of each row of a key to the part of the history whose compaction frees it, and to `deleted_bytes`
+    /// or `kept_bytes` where they apply. `key_bytes` is the size of the key, which stands for the record of a deletion.
     ///
     /// `changes` are the newest first. Each has its main revision and the size of its record, or `None` for a deletion.
     fn add_key(&mut self, key_bytes: u64, changes: impl Iterator<Item = (i64, Option<u32>)>) {
@@ -98,6 +100,7 @@ impl CompactionGain {
             if is_deletion && main == current {
                 self.kept_bytes += row_bytes;
             }
+            // No compaction can free this row yet: it is the key's current version, or a deletion in `current`.
             if freed_at > current {
                 continue;
             }

@@ -12,7 +12,8 @@ use crate::record::{KeyVersion, Record};
 use crate::view::{ReadError, View};
 use crate::{KeyRange, WorkMeter};
 
-/// Returns true if all compares hold at a main revision.
+/// Returns true if all compares hold at main revision `at`. Each one is charged to the view's work meter, which may
+/// interrupt the evaluation with an error.
 pub(crate) fn all_hold(view: &View<'_>, at: i64, compares: &[Compare]) -> Result<bool, ReadError> {
     for compare in compares {
         view.record_source.count_visited(WorkMeter::KEY_OPERATION)?;

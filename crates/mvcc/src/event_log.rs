@@ -101,7 +101,8 @@ impl EventLog {
         }
     }
 
-    /// Appends the next revisions and removes the oldest ones beyond the limits. The newest revision always stays.
+    /// Appends the next revisions, signals the hubs that watch their keys, and removes the oldest revisions beyond the
+    /// limits. The newest revision always stays.
     ///
     /// Readers of the store must see a revision before it is appended here, because a client may read as soon as it gets the
     /// event.
@@ -115,7 +116,7 @@ impl EventLog {
         let newest = newest.main;
         let mut evicted = Vec::new();
         {
-            // The lock is held until the revisions can be read.
+            // A signaled hub takes this lock first, so it cannot look for the revisions before they are in the log.
             let mut subscribers = self.subscribers.lock();
             subscribers.announce(&revisions);
             let mut inner = self.inner.lock();
@@ -150,8 +151,9 @@ impl EventLog {
         is_read || inner.capped_bytes / UNREAD_FACTOR >= self.bytes_max
     }
 
-    /// Removes the oldest revisions before `revision`, as long as the log has more than `bytes_min`. The newest one always stays.
-    /// Removes nothing while a watcher waits for events: after a compaction, only the log has them.
+    /// Removes the oldest revisions before `revision`, as long as the log has more than `bytes_min`. The newest one
+    /// always stays, and so do those that a hub has not read. Removes nothing while a watcher waits for events: after a
+    /// compaction, only the log has them.
     #[doc(hidden)]
     pub fn forget_before(&self, revision: i64, bytes_min: usize) {
         let revision = revision.min(self.last_revision());

@@ -201,6 +201,9 @@ pub(crate) fn hash_kv(shared: &Shared, revision: i64) -> Result<HashKv, Error> {
 }
 
 /// Hashes the rows up to main revision `at`, as if the compaction at `pin.compact` had finished.
+///
+/// Of the rows up to the compact revision, etcd hashes only those that are still the current version of a key at `at`.
+/// If no key exists at `at`, that set is empty, and etcd hashes all rows that the compaction has left.
 fn hash_at(
     shared: &Shared,
     view: &View<'_>,

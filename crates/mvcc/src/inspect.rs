@@ -58,7 +58,8 @@ impl Reader {
         self.shared.finished_compaction.load(Ordering::Acquire)
     }
 
-    /// Returns the deleted keys among the next few of a range, each with the revision of its deletion, and the rest of the range.
+    /// Examines the next chunk of keys of a range. Returns those that are deleted at the current revision, each with
+    /// the revision of its deletion, and the rest of the range, or `None` at its end.
     #[doc(hidden)]
     pub fn deleted_keys(&self, range: &KeyRange) -> (Vec<(Vec<u8>, i64)>, Option<KeyRange>) {
         let shared = &self.shared;
@@ -128,7 +129,8 @@ impl Reader {
         }
     }
 
-    /// Returns the stored events from `from` up to the main revision `end`, without that. The limits may cut a revision.
+    /// Returns the stored events from revision `from` up to, but excluding, main revision `end`. Because of the limits,
+    /// the result may end in the middle of a main revision.
     ///
     /// # Errors
     /// `from` is compacted, or the backend fails.
@@ -141,6 +143,8 @@ impl Reader {
         bytes_max: usize,
     ) -> Result<Vec<EventRecord>, Error> {
         let txn = self.backend.read()?;
+        // The compact revision moves before any row is removed. It is checked after the transaction has begun, so the
+        // transaction has all rows from `from` on.
         if from.main < self.compact_revision() {
             return Err(Error::Compacted);
         }

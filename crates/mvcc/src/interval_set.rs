@@ -38,6 +38,7 @@ impl IntervalSet {
 
     /// Adds all keys of another set.
     pub(crate) fn merge(&mut self, mut other: IntervalSet) {
+        // Inserting the smaller set into the larger one is less work.
         if self.intervals.len() < other.intervals.len() {
             std::mem::swap(self, &mut other);
         }

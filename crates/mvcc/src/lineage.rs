@@ -7,9 +7,11 @@ use quorate_proto::mvccpb::KeyValue;
 #[must_use]
 pub fn can_follow(old: Option<&KeyValue>, revision: i64, later: &KeyValue) -> bool {
     if later.mod_revision <= revision {
+        // The key has not changed since `revision`, so both states must be the same.
         return old == Some(later);
     }
     if later.create_revision > revision {
+        // The key was created after `revision`, so `old`, if any, may have been deleted in between.
         return true;
     }
     // The key existed at `revision` already. Each revision since then has put it at most once.

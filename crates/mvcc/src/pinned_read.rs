@@ -48,8 +48,8 @@ pub(crate) enum ReadRequest<'a> {
 }
 
 impl PinnedRead {
-    /// Pins the revisions of a request and counts the keys of its ranges. For a transaction, it first evaluates the
-    /// compares to choose the branch.
+    /// Pins the revisions of a request, counts the keys of its ranges, and measures the keys that a sort will hold in
+    /// memory. For a transaction, it first evaluates the compares to choose the branch.
     pub(crate) fn open(
         shared: &Arc<Shared>,
         request: ReadRequest<'_>,
@@ -83,6 +83,7 @@ impl PinnedRead {
                 .iter()
                 .map(|range| range.at)
                 .fold(pin.current, i64::min);
+            // `pin` ends with this call. `keep` adds a lasting pin, which `Pinned` releases when it is dropped.
             pin.keep(oldest);
             Ok(PinnedRead(Arc::new(Pinned {
                 shared: shared.clone(),

@@ -44,6 +44,7 @@ impl Reader {
                 ..*view
             };
             let mut path = TxnPath::from_compares(&view, pin.current, request)?;
+            // Unlike `deleted_key_put`, this search follows only the branches that the compares choose now.
             let mut take_chosen = |txn: &TxnRequest| {
                 let (succeeded, _) = path.next_branch(txn);
                 [succeeded, !succeeded]
@@ -113,8 +114,9 @@ fn lower_key<'a>(first: Option<&'a Bytes>, second: Option<&'a Bytes>) -> Option<
     first.into_iter().chain(second).min()
 }
 
-/// Begins each branch that `path` does not take with a put of `key` that fails. A range would not do: older members of etcd drop
-/// ranges unchecked if no client of theirs waits.
+/// Inserts a put of `key` with a missing lease, which fails, at the start of each branch that `path` does not take. A
+/// failing range would not work: older etcd members skip ranges without checking them if no client waits on that
+/// member.
 fn fail_other_branches(request: &mut TxnRequest, path: &mut TxnPath, key: &Bytes) {
     let (succeeded, _) = path.next_branch(request);
     let (taken, other) = if succeeded {

@@ -22,8 +22,9 @@ pub(crate) struct QueueEnd {
     pub(crate) count: usize,
 }
 
-/// Reads a range of many keys with limit 1 that is sorted by create revision. Returns `None` for other requests, and if the
-/// range must be sorted after all.
+/// Serves a request with limit 1 that is sorted by create revision, without sorting its range at main revision `at`.
+/// Returns `None` if the caller must fetch and sort the range: for any other request, for a range with few keys, or if
+/// the key index no longer has the recent changes that this needs.
 pub(crate) fn read_queue_end(
     view: &View<'_>,
     request: &RangeRequest,
@@ -53,6 +54,7 @@ pub(crate) fn read_queue_end(
                 0 => at,
                 revision => revision.min(at),
             };
+            // The search of the recent changes is charged to the work meter like one chunk of a walk.
             view.record_source
                 .count_visited(view.options.index_chunk_keys)?;
             let changes_max = view.options.index_chunk_keys.saturating_mul(2);
@@ -77,6 +79,7 @@ fn oldest(
     at: i64,
 ) -> Result<Option<(Bytes, KeyVersion)>, ReadError> {
     let bounds = [&request.key[..], &request.range_end[..]];
+    // The cached key is still the oldest if it exists and was not deleted and created again.
     let cached = view.lock(at)?.oldest_keys.lock().get(bounds, at);
     if let Some(cached) = cached
         && let Some(version) = view.get(&cached.key, at)?

@@ -62,7 +62,8 @@ impl Fetched {
         }
     }
 
-    /// Adds a key, which must be above all earlier ones.
+    /// Adds a key, which must be above all earlier ones. For a keys-only request, also encodes its key-value now,
+    /// without a lease, since the index has none.
     fn push(&mut self, key: KeyParts<'_>, version: KeyVersion) {
         let position = match &mut self.keys_only {
             None => 0..0,
@@ -133,6 +134,7 @@ pub(crate) fn read_range(
             ..RangeResult::default()
         });
     }
+    // Locks and elections ask for the oldest or youngest of many keys. That key is found without fetching the others.
     if let Some(end) = read_queue_end(view, request, &range, at)? {
         let mut fetched = Fetched::new(request);
         fetched.push((&end.key, &[]), end.version);
@@ -237,6 +239,7 @@ fn fetch(
         }
         ControlFlow::Continue(())
     };
+    // After each chunk of the index, the growth of the fetched keys is charged to the read's memory limit.
     let after_chunk = || {
         let mut fetched = fetched.borrow_mut();
         fetched.drop_beyond_limit(request);
@@ -247,6 +250,7 @@ fn fetch(
     };
     view.walk(range, at, visitor, after_chunk)?;
     let mut fetched = fetched.into_inner();
+    // The keys after the limit were not visited, so they are counted separately.
     if count_mode == CountMode::All
         && let Some(last_key) = last_key
     {
@@ -304,14 +308,16 @@ fn sort_then_read(
     let record_sizes = versions
         .clone()
         .map(|version| version.record_bytes as usize);
+    // The index knows the sizes, so a result that exceeds the memory limit fails before any record is read.
     view.check_bytes(record_sizes.sum())?;
     let mut kvs = Vec::new();
     view.records(versions.map(|version| version.revision), &mut kvs)?;
     Ok((kvs, more))
 }
 
-/// Sorts the fetched keys by their values, of which it keeps only two at a time, and reads the records within the limit.
-/// Returns the key-values, and whether the limit left keys out.
+/// Sorts the fetched keys by their values, with only two values in memory at a time, and reads the records within the
+/// limit. For a keys-only request, their values are then removed. Returns the key-values, and whether the limit left
+/// keys out.
 fn read_then_sort(
     view: &View<'_>,
     request: &RangeRequest,
@@ -332,6 +338,7 @@ fn read_then_sort(
         return Ok((kvs, more));
     }
     for revision in revisions {
+        // The value is dropped, so only the smaller key-value is charged to the memory limit of the response.
         let bytes = view.record_to_compare(revision)?;
         let kv = without_value(&bytes, &Record::parse_stored(&bytes, revision)?);
         view.charge_record(&kv)?;

@@ -108,6 +108,7 @@ impl RangeCursor {
 
     /// Returns the summary of the range after its last key-value, and `None` before.
     pub fn summary(&self) -> Option<RangeSummary> {
+        // A batch may hold more keys than the limit allows. If keys remain at the limit, the range has more.
         let more = !self.batch.is_empty();
         let has_ended = if more {
             self.left == 0
@@ -121,8 +122,8 @@ impl RangeCursor {
         })
     }
 
-    /// Returns true if the key index shows that the records of the whole range have more than `bytes_max` bytes. Examines only
-    /// ranges with values, in key order and without filters.
+    /// Returns true if the key index shows that the records of the range, up to the request's limit, have more than
+    /// `bytes_max` bytes. Returns false without a check unless the request reads values, in key order, without filters.
     ///
     /// # Errors
     /// [`Error::TooLarge`] if that exceeds the limit of the read.
@@ -173,6 +174,7 @@ impl RangeCursor {
     pub fn next_lens(&mut self) -> Result<Vec<usize>, Error> {
         let read = self.read.clone();
         if drops_values(read.range(self.index)) {
+            // The index has only the lengths with the values, so the records must be read.
             let kvs = self.next_kvs(usize::MAX)?;
             return Ok(kvs.iter().map(Bytes::len).collect());
         }
@@ -318,7 +320,8 @@ fn entry(range: &PinnedRange, key: KeyParts<'_>, version: &KeyVersion) -> Entry 
     Entry::Encoded(kv.into())
 }
 
-/// Returns up to `wanted` keys after `position` in key order, and the position at which the next batch begins.
+/// Returns up to `wanted` keys after `position` in key order that pass the filters, and the position at which the next
+/// batch begins. The batch ends early, and may be empty, at a limit of examined keys or of key bytes.
 fn in_key_order(
     view: &View<'_>,
     range: &PinnedRange,
@@ -393,7 +396,8 @@ fn in_rank_order(
     Ok((batch, last_rank.map_or(Position::End, Position::AfterRank)))
 }
 
-/// Returns the number of keys in one batch of a sorted range: enough for at most `SORTED_BATCHES_MAX` batches.
+/// Returns the number of keys in one batch of a sorted range: enough for at most `SORTED_BATCHES_MAX` batches. Each
+/// batch costs walks over the whole range, so a batch also has a minimum size, which is lower for long keys.
 fn sorted_batch_len(range: &PinnedRange, options: &Options) -> usize {
     let len_for_short_keys = options
         .index_chunk_keys

@@ -114,7 +114,8 @@ impl RangeStream {
         self.ended
     }
 
-    /// Returns the next chunk, or `None` after the last one.
+    /// Returns the next chunk, or `None` after the last one. The last chunk has the summary of the range. After any
+    /// other, the request moves on to the next key, with a limit of keys that is adjusted to the size of this chunk.
     ///
     /// # Errors
     /// [`Error::Compacted`] if a compaction above the stream's revision happened between two chunks.
@@ -124,6 +125,7 @@ impl RangeStream {
         }
         let mut result = self.read()?;
         let needs_more_chunks = result.more && self.request.limit < self.total_max;
+        // A sort target of 0 is the key, so any other number means a custom sort.
         if needs_more_chunks && self.request.sort_target != 0 {
             // Only a result of a single chunk is sorted. This one is read again in key order, at the same revision.
             self.request.sort_target = 0;
@@ -185,8 +187,8 @@ impl RangeStream {
         }))
     }
 
-    /// Reads the next chunk. If it would be far larger than the target size, it reads again with half the number of keys. A first
-    /// chunk with a sort target is read as a whole.
+    /// Reads the next chunk. If it would be far larger than the target size, it reads again with half the number of
+    /// keys. A single key, and a first chunk with a sort target, are read whatever their size is.
     ///
     /// Differs from etcd: there the number of keys depends only on the sizes of the previous chunks, however large the next keys
     /// are.

@@ -355,6 +355,7 @@ impl History for Reader {
         Reader::compact_revision(self)
     }
 
+    /// Reads events like `Reader::history`, but returns none instead of failing if `from` is compacted.
     fn history(
         &self,
         from: i64,
@@ -369,6 +370,7 @@ impl History for Reader {
         }
     }
 
+    /// Reads the first published events in `revisions` from the backend, up to the limits.
     fn events(
         &self,
         revisions: std::ops::Range<Revision>,

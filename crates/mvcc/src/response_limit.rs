@@ -49,7 +49,7 @@ impl ResponseBudget {
         };
         let before = budget.clone();
         match read(budget) {
-            // The read will be repeated.
+            // An interrupted read is repeated later, so its charges are undone.
             Err(Error::Interrupted) => {
                 self.budget = Some(before);
                 Err(Error::Interrupted)
@@ -106,7 +106,7 @@ fn records_of_range(request: &RangeRequest) -> Option<usize> {
     if request.range_end.is_empty() {
         return Some(1);
     }
-    // Keys are counted without a walk only at the current revision.
+    // The response also has the count of all keys. At an earlier revision, that may need a walk over the whole range.
     let stops_at_limit = request.limit > 0
         && request.revision == 0
         && is_default_order(request)

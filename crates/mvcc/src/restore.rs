@@ -145,8 +145,9 @@ impl KeyIndexBuilder {
         result.map(|()| builder)
     }
 
-    /// Checks one row, records the lease of its key, and queues the row for insertion into the index. `len` is the size
-    /// of the record with its value, which `bytes` may lack.
+    /// Checks one row, records the lease of its key, and queues the row for insertion into the index. A tombstone, or a
+    /// put without a lease, removes the key's earlier lease. A full batch is inserted at once. `len` is the size of the
+    /// record with its value, which `bytes` may lack.
     fn add(
         &mut self,
         revision: Revision,
@@ -204,7 +205,8 @@ impl KeyIndexBuilder {
         Ok(())
     }
 
-    /// Inserts the queued rows into the index, in key order.
+    /// Inserts the queued rows into the index, in key order. Fails with `Corrupt` if the index rejects a row because
+    /// its key already has that revision or a later one.
     fn insert_batch(&mut self) -> Result<(), Error> {
         let keys = &self.keys;
         // The sort is stable, so the rows of one key stay in order.

@@ -44,7 +44,8 @@ impl Shared {
     ) -> Result<R, Error> {
         let current = self.revisions.current();
         let compact = self.revisions.compact();
-        // The two revisions are not read atomically, so `compact` may be above `current`.
+        // The first attempt takes no pin, which would need a lock. It is skipped if `compact` is above `current`, which
+        // can happen because the two are not read atomically.
         if compact <= current {
             let view = self.view(backend, Some(&self.revisions));
             match read(&view, current, compact) {

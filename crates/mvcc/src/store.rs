@@ -105,6 +105,7 @@ impl Store {
             is_closed: AtomicBool::new(false),
             options,
         };
+        // A compaction that was requested but has not finished must run again.
         let pending = (restored.compact > restored.finished).then_some(Compaction {
             revision: restored.compact,
             previous: restored.finished,
@@ -338,6 +339,8 @@ impl Store {
             self.current + 1,
             "a write has overtaken a transaction"
         );
+        // The checks, or an interrupted run, have advanced `path`. `execute` begins at the first transaction again, and
+        // skips the operations that have a result in `responses`.
         path.rewind();
         let outcome = self.execute(records, &mut set, request, &mut path, &mut responses);
         if matches!(outcome, Err(Error::Interrupted)) {
@@ -395,13 +398,15 @@ impl Store {
             encode_compact_revision(revision),
         );
         self.compact = revision;
+        // From now on, dropping `txn` poisons the store. The job also waits until this transaction is flushed.
         self.last_change.record(txn);
         let shared = Arc::clone(&self.shared);
+        let keeps_hash = true;
         Ok(CompactionJob::new(
             shared,
             revision,
             previous,
-            true,
+            keeps_hash,
             self.last_change.clone(),
         ))
     }
@@ -409,11 +414,13 @@ impl Store {
     /// Returns the compaction that a restart interrupted, if there is one.
     pub fn pending_compaction(&self) -> Option<CompactionJob> {
         let Compaction { revision, previous } = self.pending?;
+        // The interrupted job may have deleted rows that the hash would cover.
+        let keeps_hash = false;
         Some(CompactionJob::new(
             Arc::clone(&self.shared),
             revision,
             previous,
-            false,
+            keeps_hash,
             // The store may have been restored from a request that is not flushed yet.
             self.shared.backend.unflushed_change(),
         ))
@@ -460,7 +467,8 @@ impl Store {
         })
     }
 
-    /// Evaluates the compares of a transaction, and checks the chosen operations.
+    /// Evaluates the compares of a transaction, and checks the chosen operations. Returns the transaction ready to run,
+    /// with no operation finished.
     fn begin_txn(
         &self,
         records: MeteredRecords<'_>,
@@ -480,7 +488,9 @@ impl Store {
         })
     }
 
-    /// Ends a write whose operations had this `outcome`, and adds its records to the batch. `to_result` builds the result.
+    /// Ends a write whose operations had this `outcome`. If it changed keys, adds its records to the batch, advances
+    /// the current revision, and queues its events for `publish`. `to_result` builds the result. A failure after the
+    /// first change poisons the store.
     fn finish<R, T>(
         &mut self,
         txn: &mut ApplyTxn,
@@ -498,6 +508,7 @@ impl Store {
             }
         };
         if has_changes {
+            // From now on, dropping `txn` poisons the store.
             self.last_change.record(txn);
             for event in &set.events {
                 let is_tombstone = event.kind == EventKind::Delete;

@@ -149,7 +149,9 @@ pub(crate) struct PreCheck<'a> {
     pub(crate) current: i64,
     pub(crate) compact: i64,
     pub(crate) lease_exists: &'a dyn Fn(i64) -> bool,
+    /// Ranges that the operations checked so far delete.
     deleted: IntervalSet,
+    /// Keys that the operations checked so far put, unless a later one deletes them.
     put: BTreeSet<Bytes>,
 }
 

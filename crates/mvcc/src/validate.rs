@@ -165,7 +165,8 @@ fn changes_of_branch(ops: &[RequestOp]) -> Result<BranchChanges<'_>, Error> {
     let mut changes = BranchChanges::default();
     for op in ops {
         if let Some(Request::RequestDeleteRange(request)) = &op.request {
-            // etcd treats the end of an open-ended range as an ordinary key of one zero byte. That interval is empty.
+            // etcd's check takes the `range_end` of one zero byte literally, which gives an empty interval. So it
+            // ignores open-ended deletions, and this check must accept the same transactions.
             let is_open_ended = *request.range_end == [0];
             if !is_open_ended {
                 let range = KeyRange::from_wire(&request.key, &request.range_end);

@@ -35,6 +35,7 @@ impl Place {
         let next_len = after_common.len().min(COMPARED_BYTES);
         let mut next_bytes = [0; COMPARED_BYTES];
         next_bytes[..next_len].copy_from_slice(&after_common[..next_len]);
+        // `Less` is -1 and `Greater` is 1.
         let sign = side as i64;
         Place {
             distance: sign * (i64::MAX - crate::range::to_i64(common)),
@@ -62,7 +63,8 @@ struct SortKey {
     record_bytes: u32,
 }
 
-/// Sorts revisions, each with the length of its record, by the values of their records. Those with equal values keep their order.
+/// Sorts revisions, each with the length of its record, by the values of their records. Those with equal values keep
+/// their order. The comment at the top of this file describes the rounds.
 pub(crate) fn sort_by_value(
     view: &View<'_>,
     revisions: Vec<(Revision, u32)>,
@@ -90,7 +92,7 @@ pub(crate) fn sort_by_value(
         let mut start = positions.start;
         let group = &mut keys[positions];
         let pivot = read_value(group[group.len() / 2].revision)?;
-        // In the order of the file, each page is read once, however small the caches are.
+        // The values are read in revision order, which is that of the file, so each page is read only once.
         group.sort_unstable_by_key(|key| key.revision);
         for key in &mut *group {
             key.place = Place::of(&read_value(key.revision)?, &pivot);

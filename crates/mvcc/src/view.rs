@@ -187,6 +187,7 @@ impl View<'_> {
     }
 
     /// Appends the records of revisions in the index to `out`, in their order, and charges their memory to the budget.
+    /// A few records are read one by one, and more of them in batches.
     pub(crate) fn records(
         &self,
         revisions: impl ExactSizeIterator<Item = Revision>,
@@ -238,6 +239,7 @@ impl View<'_> {
     /// Charges the memory that a record needs in the response.
     pub(crate) fn charge_record(&self, record: &Bytes) -> Result<(), ReadError> {
         let len = record.len();
+        // A small record is copied into the encoded response, so it is in memory twice.
         let copied = if len <= COPIED_RECORD_BYTES_MAX {
             len
         } else {
@@ -254,7 +256,8 @@ impl View<'_> {
     }
 
     /// Visits the keys of a range that exist at a main revision, in key order, until the visitor breaks. The visitor runs with
-    /// the index lock held. `after_chunk` runs after each chunk without the lock, and may also stop the walk.
+    /// the index lock held. `after_chunk` runs after each chunk without the lock, and may also stop the walk. The
+    /// examined keys are charged to the budget and to the work meter of a write; either can end the walk with an error.
     pub(crate) fn walk(
         &self,
         range: &KeyRange,
@@ -296,7 +299,9 @@ impl View<'_> {
         if let Some(count) = self.lock(main)?.count(range, main) {
             return Ok(count);
         }
-        // The index has later revisions, so the keys at this one no longer change, and their count can be cached.
+        // The index cannot count directly at a revision that is so old, so the keys must be visited. The count at a
+        // past revision never changes and is cached. If a range with the same end and an earlier start is cached, as
+        // for the previous page of a listing, only the keys between the two starts are visited.
         let enclosing = self.lock(main)?.past_counts.lock().enclosing(range, main);
         let count = match enclosing {
             Some((enclosing_count, before_range)) => {

@@ -39,7 +39,8 @@ impl WriteSet {
         if self.next_sub > 0 { self.main } else { before }
     }
 
-    /// Keeps only the last lease change of each key, if some keys were put and some deleted.
+    /// Keeps only the last lease change of each key, if some keys were put and some deleted. The two lists do not show
+    /// which change came last, so no key may be in both.
     pub(crate) fn dedup_lease_changes(&mut self) {
         if self.changes.attached.is_empty() || self.changes.deleted.is_empty() {
             return;

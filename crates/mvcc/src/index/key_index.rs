@@ -85,8 +85,8 @@ impl KeyIndex {
         self.tree.find(key)
     }
 
-    /// Adds a put. Returns the new version of the key, and the revision that it replaces if the key existed. The tree is
-    /// searched only once. `record_len` returns the size of the version's record.
+    /// Adds a put. Returns the new version of the key, and the revision that it replaces if the key existed.
+    /// `record_len` returns the size of the version's record. A new key is also noted in `recent_changes`, for `count`.
     pub(crate) fn put(
         &mut self,
         key: &[u8],
@@ -122,6 +122,9 @@ impl KeyIndex {
 
     /// Deletes up to `keys_max` live keys of a range, in key order. The first deletion gets the revision `first`, and each
     /// further one the next sub revision. Calls `removed` for each key. Returns `Done`, or the key after which to continue.
+    ///
+    /// Each deletion is also noted in `recent_changes`, for `count`. A key is passed in two parts that are to be
+    /// concatenated, so a whole key is `(key, &[])`.
     pub(crate) fn delete(
         &mut self,
         range: &KeyRange,
@@ -238,6 +241,8 @@ impl KeyIndex {
         if let Some(key) = range.as_single() {
             return Some(usize::from(self.get(key, main).is_some()));
         }
+        // The tree counts only the keys that exist now. Subtracting the creations since `main`, less the deletions,
+        // gives the count at that revision.
         let net_created = if main >= self.newest_main {
             0
         } else {
@@ -299,6 +304,7 @@ impl KeyIndex {
         main: i64,
         mut kept: impl FnMut(Revision),
     ) -> Option<Vec<u8>> {
+        // The closure returns whether the key stays in the index, which it does if it has any revision left.
         self.tree
             .retain_in_leaf_of(from, &mut |versions| match versions.compact(main) {
                 CompactResult::Nothing => false,

@@ -33,7 +33,8 @@ impl OldestKeys {
         (oldest.found_at <= at).then(|| oldest.clone())
     }
 
-    /// Remembers the oldest key of a range, and forgets the range that was added first if there are too many.
+    /// Remembers the oldest key of a range, and forgets the range that was added first if there are too many. Ignores
+    /// an entry that is too large, or whose key was created at `found_at`: that revision may still create more keys.
     pub(crate) fn insert(&mut self, range: [&[u8]; 2], oldest: OldestKey) {
         let [start, end] = range;
         let entry_bytes = start.len() + end.len() + oldest.key.len();

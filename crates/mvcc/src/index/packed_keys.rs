@@ -58,6 +58,7 @@ impl PackedKeys {
     pub(super) fn search(&self, key: &[u8]) -> Result<usize, usize> {
         let prefix = self.prefix();
         let Some(rest) = key.strip_prefix(prefix) else {
+            // All keys here begin with the prefix, so a key without it sorts before or after all of them.
             return Err(if key < prefix { 0 } else { self.len() });
         };
         let head = head(rest);

@@ -49,7 +49,7 @@ impl PastCounts {
         Some((count, KeyRange::between(known.start.clone(), wanted.start)))
     }
 
-    /// Remembers the count of a range at a main revision that is complete.
+    /// Remembers the count of a range at a main revision. That revision must not get any more changes.
     pub(crate) fn insert(&mut self, range: &KeyRange, main: i64, count: usize) {
         if self.newer_bytes >= MAP_BYTES_MAX {
             self.older = std::mem::take(&mut self.newer);

@@ -430,6 +430,7 @@ impl Leaf {
         }))
     }
 
+    /// Returns the positions of the keys that are within the bounds.
     fn indices_within(&self, bounds: Bounds<'_>) -> std::ops::Range<usize> {
         let position = |key| self.keys.search(key).unwrap_or_else(|i| i);
         let start = bounds.lower.map_or(0, position);

@@ -206,8 +206,8 @@ impl Versions {
         })
     }
 
-    /// Returns the size of the last record before a revision, or `None` if the key does not exist then, and the number of all
-    /// revisions before it.
+    /// Returns the state of the key just before `revision`: the size of its record, or `None` if the key does not exist
+    /// then, and the number of its earlier revisions, including tombstones.
     pub(crate) fn before(&self, revision: Revision) -> (Option<u32>, usize) {
         match self {
             Versions::One { bytes, .. } if self.newest() < revision => (Some(*bytes), 1),
@@ -460,7 +460,7 @@ impl KeyHistory {
     }
 }
 
-/// Returns these fields of `Versions::One`, if they can hold a put.
+/// Returns the `age` and `version` fields of `Versions::One` for a put, or `None` if they do not fit those types.
 fn age_and_version(put: KeyVersion) -> Option<(u32, NonZeroU32)> {
     let age = put.revision.main.checked_sub(put.create_revision)?;
     let age = u32::try_from(age).ok()?;

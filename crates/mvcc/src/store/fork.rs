@@ -39,6 +39,7 @@ impl Store {
     /// # Panics
     /// The fork belongs to another store, or this one has written meanwhile.
     pub fn join(&mut self, mut fork: Store) {
+        // The revision at the time of the fork is the one before the fork's first write.
         let forked_at = fork
             .unpublished
             .first()
@@ -53,7 +54,8 @@ impl Store {
         self.last_change = std::mem::take(&mut fork.last_change);
     }
 
-    /// Loads the values that a write would read now into the cache. Those for its response are left out unless `has_response`.
+    /// Loads the values that a write would read now into the backend's cache. `has_response` is true if a client waits
+    /// for the response; otherwise the values that only the response needs are left out.
     ///
     /// # Errors
     /// [`Error::Interrupted`] at the meter's limit, or the error of a read.

@@ -17,7 +17,8 @@ use crate::write_set::WriteSet;
 use crate::{Error, EventKind, EventRecord, KeyRange};
 
 impl Store {
-    /// Writes one key. Returns the previous record if it is requested, exists and fits the budget of the response.
+    /// Writes one key to the index, and adds its event and its lease change to `set`. Returns the previous record if it
+    /// is requested, exists and fits the budget of the response.
     pub(super) fn put_key(
         &mut self,
         records: MeteredRecords<'_>,
@@ -103,6 +104,7 @@ impl Store {
     ) -> Result<(i64, Vec<Bytes>), Error> {
         let range = KeyRange::from_wire(&request.key, &request.range_end);
         let at = set.read_revision(self.current);
+        // The whole deletion is charged first, so the meter cannot interrupt it after some keys are gone.
         let count = match range.as_single() {
             Some(_) => 1,
             None => self.view(records, |view| view.count(&range, at))?,
@@ -120,7 +122,8 @@ impl Store {
         Ok((deleted, prevs.unwrap_or_default()))
     }
 
-    /// Deletes the keys of a range from the index, and returns their number.
+    /// Deletes the keys of a range from the index, and returns their number. For each key, adds a delete event with its
+    /// tombstone record and a lease change to `set`. The index is locked for one chunk of keys at a time.
     pub(super) fn add_tombstones(
         &mut self,
         set: &mut WriteSet,
@@ -169,7 +172,8 @@ impl Store {
         }
     }
 
-    /// Runs those operations of the branch chosen by `path` that have no result in `responses` yet. Returns whether the compares held.
+    /// Runs those operations of the branch chosen by `path` that have no result in `responses` yet. Returns whether the
+    /// compares held.
     pub(super) fn execute(
         &mut self,
         records: MeteredRecords<'_>,
@@ -262,7 +266,8 @@ impl Store {
         })
     }
 
-    /// Calls `read` with a view of these records. No compaction interferes: only the writer publishes.
+    /// Calls `read` with a view of the index and these records. It needs no pin: a compaction can remove only revisions
+    /// below the compact revision, which only this writer moves.
     pub(super) fn view<R>(
         &self,
         records: MeteredRecords<'_>,

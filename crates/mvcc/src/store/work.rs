@@ -131,7 +131,7 @@ impl RecordSource for MeteredRecords<'_> {
         Ok(record)
     }
 
-    /// Leaves all records to `record`, which counts them.
+    /// Reads nothing: `None` makes the caller fetch each record with `record`, which counts the work.
     fn records(&self, revisions: &[Revision], _: usize) -> Result<Vec<Option<Bytes>>, Error> {
         Ok(vec![None; revisions.len()])
     }

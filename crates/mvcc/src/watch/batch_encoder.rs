@@ -36,8 +36,9 @@ impl BatchEncoder {
         }
     }
 
-    /// Encodes the events at the positions in `wanted`, which must not be empty. If they exceed the budget, returns a
-    /// deferred batch, which only names their revisions.
+    /// Encodes the events at the positions in `wanted`, which must not be empty; `event_at` returns the event at a
+    /// position. If they exceed the budget, returns a deferred batch instead. It only names their revisions, with the
+    /// watcher's `range` and `filter`, and its events are read when the client has room for them.
     pub(super) fn encode<'a>(
         &mut self,
         source: &impl History,
@@ -63,6 +64,7 @@ impl BatchEncoder {
                 self.budget.spend(builder.len_bytes());
                 return Ok(defer(source, range, filter, span));
             }
+            // This adds the event to `builder`, with its previous key-value if the filter asks for it.
             self.prev_kvs
                 .push(source, filter, at, event_at(at), &mut builder)?;
         }
@@ -92,6 +94,7 @@ impl IndexedEncoder {
         let events = &self.events;
         let selection = events.select(range, filter);
         *work += SELECTION_WORK;
+        // Different ranges and filters may select the same events, and then share one batch.
         if let Some(batch) = self.batches.get(&(selection, filter.prev_kv)) {
             return Ok(Some(batch.clone()));
         }

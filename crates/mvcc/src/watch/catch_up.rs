@@ -1,4 +1,8 @@
 //! Turns of unsynced watchers. A turn finds the next events of one watcher, and sends them to all that need them and have room.
+//!
+//! Each unsynced watcher waits in a *line*, a FIFO queue: that of its stream, or that of the watchers that need a read
+//! of the database file. The lines take turns. A watcher's *subject* says what is read for it: all events, or only
+//! those that the key index lists for its range. Watchers with the same subject can share a read.
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -33,8 +37,11 @@ enum Turn {
 impl<H: History> WatchHub<H> {
     /// Sends the results of file reads, and then gives turns to unsynced watchers, until the step has done its share of work.
     ///
-    /// A line loses its turn if the file is already being read for its subject, or if its stream has no room. A watcher that waits
-    /// for the file and whose stream has no room moves back to the line of its stream.
+    /// A line loses its turn if the file is already being read for its subject, or if its stream has no room; it is
+    /// woken when that changes. Any other line queues for its next turn, even after an error. A watcher that waits for
+    /// the file and whose stream has no room moves back to the line of its stream.
+    ///
+    /// Also frees the cached encoders when no line has a turn, and the cached events when no watcher is unsynced.
     pub(super) fn step_catch_up(&mut self) -> Result<(), Error> {
         let mut work = 0;
         self.step_finished_reads(&mut work)?;
@@ -69,7 +76,8 @@ impl<H: History> WatchHub<H> {
         Ok(())
     }
 
-    /// Serves the watcher at `position`, whose line has the turn.
+    /// Serves the watcher at `position`, whose line has the turn. `room_bytes` is the free space in its stream's queue.
+    /// Adds the work done to `work`.
     fn take_turn(
         &mut self,
         line: Line,
@@ -92,7 +100,8 @@ impl<H: History> WatchHub<H> {
         Ok(())
     }
 
-    /// Chooses the cheapest source that has the next events of the watcher at `position`.
+    /// Chooses the cheapest source that has the next events of the watcher at `position`. The event log comes before
+    /// the check for a compaction, because it may still have compacted events.
     fn choose_turn(&mut self, line: Line, position: Position) -> Turn {
         let Position {
             subject,
@@ -126,7 +135,9 @@ impl<H: History> WatchHub<H> {
         position.next..self.synced_revision + 1
     }
 
-    /// Reads the next events that the key index lists for the range of the watcher at `position`.
+    /// Reads and sends the next events that the key index lists for the range of the watcher at `position`, about as
+    /// many as fit into `room_bytes`. If the index cannot list them cheaply, the watcher switches to a scan of all
+    /// events.
     fn read_key_index(
         &mut self,
         position: Position,
@@ -152,12 +163,14 @@ impl<H: History> WatchHub<H> {
         Ok(())
     }
 
-    /// Continues the search of a large revision, or else scans the backend for a watcher in the line of `position`.
+    /// Continues the search of a revision that is too large for the memory, if one is unfinished. Otherwise scans the
+    /// backend for a watcher in the line of `position`.
     fn read_file(&mut self, position: Position, work: &mut usize) -> Result<(), Error> {
         if let Some((search_position, search)) = self.reads.search.take() {
             return self.read(search_position, HistoryRead::Search(search), work);
         }
-        // Every second scan is for the watcher that is furthest behind. It thus reaches the others, and shares their scans.
+        // Every second scan is for the watcher that is furthest behind, so that it catches up with the others and can
+        // then share their scans.
         self.reads.scans_oldest = !self.reads.scans_oldest;
         let position = if self.reads.scans_oldest {
             let line = self.queue.line(Line::File(position.subject));
@@ -170,7 +183,9 @@ impl<H: History> WatchHub<H> {
         self.read(position, read, work)
     }
 
-    /// Returns the subject of a watcher that needs revision `next`. One that has only fallen behind shares the log with the others.
+    /// Returns the subject of a watcher that needs revision `next`. The key index is used for revisions that predate
+    /// the watcher or that the event log has dropped. A watcher that has only fallen behind shares the log with the
+    /// others.
     pub(super) fn subject_of(&self, watcher: WatcherIndex, next: i64) -> Subject {
         let watcher = &self.watchers[watcher];
         let is_history = next <= watcher.live_revision || next < self.log_first;
@@ -178,16 +193,19 @@ impl<H: History> WatchHub<H> {
         watcher.subject(uses_index)
     }
 
-    /// Lets the watchers at a position read all events, because the key index cannot serve them.
+    /// Switches the watchers with the subject and the next revision of `position` to a scan of all events, because the
+    /// key index cannot serve them.
     pub(super) fn fall_back_to_scan(&mut self, position: Position) {
         let revision = position.next..position.next + 1;
         for Position { next, watcher, .. } in self.sharing(position, revision) {
             self.watchers[watcher].needs_scan = true;
+            // The cursor stays the same. The call queues the watcher again, under its new subject.
             self.move_cursor(watcher, next);
         }
     }
 
     /// Returns the watchers that can share a read of `revisions` for the one at `first`, as many as one step serves.
+    /// Those whose stream is full are left out.
     pub(super) fn sharing(&self, first: Position, revisions: Range<i64>) -> Vec<Position> {
         let watchers = self.queue.sharing(first, revisions);
         let watchers = watchers.take(self.options.watchers_per_step.max(1));

@@ -180,6 +180,7 @@ impl DeferredResponse {
     }
 
     /// Reads the events for the next [`WatchHub::read_deferred`]. Call it with a blocking reader if that call would block.
+    /// Does nothing if the events of the last load are not used yet.
     ///
     /// # Errors
     /// Same as [`WatchHub::read_deferred`].
@@ -193,7 +194,7 @@ impl DeferredResponse {
             .as_ref()
             .is_err_and(|error| source.is_damaged_value(error));
         if self.is_damaged {
-            // The watcher is canceled as after a compaction.
+            // A damaged value is reported as `Compacted`, so that the caller cancels only this watcher.
             return Err(Error::Compacted);
         }
         let is_end = result?;
@@ -201,7 +202,9 @@ impl DeferredResponse {
         Ok(())
     }
 
-    /// Reads the next events from the log or the backend, and encodes those that the watcher wants. Returns true if none are left.
+    /// Reads the next events from the log or the backend, and adds those that the watcher wants to `builder`, about
+    /// `stretch_bytes` at a time. Returns true if none are left. Fails with `Compacted` if the backend was needed for a
+    /// compacted revision.
     fn read(&mut self, source: &impl History, options: &WatchOptions) -> Result<bool, Error> {
         let DeferredEvents {
             range,
@@ -217,7 +220,7 @@ impl DeferredResponse {
             Some(events) => events,
             None => source.events(unread, options.stretch_rows, options.stretch_bytes)?,
         };
-        // The compact revision moves before rows are removed.
+        // The compact revision moves before rows are removed, so this check after the read detects missing rows.
         if needs_backend && self.next.main < source.compact_revision() {
             return Err(Error::Compacted);
         }
@@ -261,7 +264,10 @@ impl DeferredResponse {
     }
 
     /// Turns the events read so far into the next part of the response, and updates the stage. `bytes_max` is the size
-    /// above which a message is measured and sent in parts. `is_end` means that all events were read.
+    /// above which a message is sent in parts. `is_end` means that all events were read.
+    ///
+    /// A message must begin with its length. So the events of a message in parts are read twice: first they are only
+    /// measured and dropped, and after `Begin` they are read again from the start and returned.
     fn take_part(
         &mut self,
         fragment_bytes: usize,
@@ -350,8 +356,9 @@ impl<H: History> WatchHub<H> {
         response: &mut DeferredResponse,
     ) -> Result<ResponsePart, Error> {
         response.load(&self.source, &self.options)?;
+        // `load` leaves `loaded` unset only if the response is already done.
         let is_end = response.loaded.take().unwrap_or(true);
-        // Any number of streams may be reading, so each keeps little.
+        // Any number of streams may be reading deferred responses at once, so each may buffer only a few events.
         let bytes_max = self.response_bytes_max.unwrap_or(usize::MAX);
         let bytes_max = bytes_max.min(self.options.stretch_bytes);
         let part = response.take_part(self.options.fragment_bytes, bytes_max, is_end)?;
@@ -366,8 +373,9 @@ impl<H: History> WatchHub<H> {
         Ok(part)
     }
 
-    /// Ends a deferred response that a compaction has overtaken, and cancels its watcher as compacted. Returns the
-    /// cancellation, which must be the next message of the stream. Other watchers of the stream continue.
+    /// Ends a deferred response that a compaction has overtaken or that has a damaged value, and cancels its watcher as
+    /// compacted. The watcher's queued responses are dropped, since they would follow a gap. Returns the cancellation,
+    /// which must be the next message of the stream. Other watchers of the stream continue.
     ///
     /// Returns `None` if the stream is closed, or if a part of a message was already returned. The stream must then be closed.
     pub fn cancel_deferred(

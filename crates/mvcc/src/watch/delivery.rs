@@ -54,6 +54,7 @@ impl<H: History> WatchHub<H> {
             self.step_progress();
         }
         self.step_close();
+        // While a watcher is unsynced, the log must not drop events early: after a compaction, only it has them.
         let has_unsynced_watchers = self.queue.len() > 0;
         self.log_hold = has_unsynced_watchers.then(|| self.source.event_log().hold());
         let has_unread = self.groups.subscription().mark_read(self.synced_revision);
@@ -86,7 +87,8 @@ impl<H: History> WatchHub<H> {
         responses
     }
 
-    /// Continues the work of a stream after responses have left its queue.
+    /// Continues the work of a stream after responses have left its queue: requests the previous key-values that its
+    /// next responses lack, and lets its unsynced watchers catch up if there is room.
     pub(super) fn resume_stream(&mut self, at: StreamIndex) {
         self.read_previous_values(at);
         if !self.streams.at(at).is_full {
@@ -95,7 +97,9 @@ impl<H: History> WatchHub<H> {
     }
 
     /// Sends the next revisions of the log to the synced watchers, until the step's limit is reached or a stream becomes half
-    /// full. If the log no longer has the next revision, the watchers become unsynced instead.
+    /// full. If the log no longer has the next revision, the watchers become unsynced instead. Revisions that no
+    /// watcher needs are skipped. A batch that is too much work for one step starts a large delivery, which the next
+    /// calls continue before anything else.
     ///
     /// After an error, no events of the current batch of revisions are queued, and the next call tries again.
     pub(super) fn step_synced(&mut self) -> Result<(), Error> {
@@ -148,6 +152,7 @@ impl<H: History> WatchHub<H> {
     }
 
     /// Moves the cursor past the next revisions, as far as the log knows that they have no event in any range of this hub.
+    /// Watchers whose start revision is passed become synced. The result has `is_all` set if nothing is left to read.
     pub(super) fn skip_unwatched(&mut self) -> Skippable {
         let skippable = self.groups.subscription().skippable();
         if skippable.revision > self.synced_revision {
@@ -197,8 +202,9 @@ impl<H: History> WatchHub<H> {
         Ok(Some(response_count))
     }
 
-    /// Queues events of the revisions after the cursor for the members of their groups. Watchers whose stream is full become
-    /// unsynced. Returns the number of responses, including those that did not fit.
+    /// Queues events of the revisions after the cursor for the synced watchers of their groups. A watcher that gets
+    /// events is no longer `quiet`, so it skips its next periodic progress notification. Watchers whose stream is full
+    /// become unsynced. Returns the number of responses, including those that did not fit.
     pub(super) fn send_batches(&mut self, batches: &[WatcherBatch]) -> usize {
         let first = self.synced_revision + 1;
         let mut full = Vec::new();
@@ -239,8 +245,8 @@ impl<H: History> WatchHub<H> {
         }
     }
 
-    /// Encodes the events of a batch of revisions for each filter group that has members. Returns `None` if there are too
-    /// many events or matches for one step.
+    /// Encodes the events of a batch of revisions once for each combination of range and filter that synced watchers
+    /// have. Returns `None` if there are too many events or matches for one step.
     fn encode_batches(
         &self,
         revisions: &[Arc<RevisionEvents>],
@@ -261,6 +267,7 @@ impl<H: History> WatchHub<H> {
             self.groups
                 .for_each_containing(&event.key, None, |group| matches.push((group, at)));
         }
+        // Sorting puts the matches of each group together, in event order. With one event, each group has one match.
         if events.len() > 1 {
             matches.sort_unstable();
         }

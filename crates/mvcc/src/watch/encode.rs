@@ -37,7 +37,8 @@ pub(super) struct IncompleteBatch {
 }
 
 impl IncompleteBatch {
-    /// Reads the previous key-values, and fills the gaps.
+    /// Reads the missing previous key-values, and stores the whole batch in `completed`. A *gap* is an event that was
+    /// left out of the encoded bytes; it is now encoded at its offset.
     pub(super) fn complete(&self, source: &impl History) -> Result<(), Error> {
         let mut whole = BatchBuilder::with_capacity(self.builder.len_bytes());
         let mut copied = 0;
@@ -225,7 +226,8 @@ impl BatchBuilder {
         self.count += events.count();
     }
 
-    /// Adds an event. `prev` is the encoded previous key-value, if the watcher wants it and it is known.
+    /// Encodes an event as one `events` field of a response. `prev` is the encoded previous key-value, if the watcher
+    /// wants it and it is known. The key-value of a deletion has only the key and the revision of the deletion.
     pub(super) fn push(&mut self, event: &EventRecord, prev: Option<&Bytes>) {
         let kv_len = match event.kind {
             EventKind::Put => event.record.len(),

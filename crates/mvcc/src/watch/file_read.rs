@@ -1,4 +1,7 @@
 //! Reads of the backend. If the hub's reader is memory-only, the owner of the hub runs those that need the file on another thread.
+//!
+//! A watcher's *subject* says what is read for it: all events, or those that the key index lists for its range. Each
+//! subject has one file read at a time. Its other watchers wait in a FIFO queue, the subject's *line*.
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
@@ -127,7 +130,9 @@ impl<H: History> WatchHub<H> {
         self.reads.finished.push_back(read);
     }
 
-    /// Reads and sends the next events of the watcher at `position`. If that would block, the watcher waits for the file.
+    /// Reads and sends the next events of the watcher at `position`. If that would block, the read is handed to the
+    /// owner of the hub instead, and room for its result is reserved in the stream. A read by the key index is dropped
+    /// if it is not first in its line, or if another one runs; it is tried again in the watcher's turn.
     pub(super) fn read(
         &mut self,
         position: Position,
@@ -182,6 +187,7 @@ impl<H: History> WatchHub<H> {
     /// Sends the results of the reads that the owner has run, until the step has done its share of work.
     pub(super) fn step_finished_reads(&mut self, work: &mut usize) -> Result<(), Error> {
         if !self.reads.finished.is_empty() {
+            // Streams whose next response has now got its previous key-values become ready.
             self.streams.wake_completed();
         }
         while *work < self.options.catch_up_work_max()
@@ -192,6 +198,8 @@ impl<H: History> WatchHub<H> {
             let Work::History(position, read) = finished.work else {
                 continue;
             };
+            // The rest undoes what `read` has reserved, and lets the watchers that waited for this read take turns
+            // again.
             let subject = position.subject;
             self.reads.running.remove(&subject);
             self.streams.release(finished.stream, read.bytes());
@@ -206,7 +214,8 @@ impl<H: History> WatchHub<H> {
         Ok(())
     }
 
-    /// Acts on the outcome of a read for the watcher at `position`: sends its events, or prepares the next read.
+    /// Acts on the outcome of a read for the watcher at `position`: sends its events, prepares the next read, or
+    /// cancels the watchers that need a damaged value. If a read by the key index has failed, a scan takes its place.
     fn use_outcome(
         &mut self,
         position: Position,
@@ -247,6 +256,7 @@ impl<H: History> WatchHub<H> {
             }
             (_, Outcome::Done) => {}
         }
+        // A read that sends nothing still counts as a full batch of rows.
         *work += self.options.stretch_rows;
         Ok(())
     }
@@ -265,7 +275,8 @@ impl<H: History> WatchHub<H> {
     }
 }
 
-/// Reads the first whole revisions of a range, unless the first one has more than `revision_bytes_max` bytes.
+/// Reads the first whole revisions in `start..end`, within the limits of one read. Returns `Large` instead if the rest
+/// of the first revision beyond that read has more than `revision_bytes_max` bytes. With `None`, it may have any size.
 fn scan(
     source: &impl History,
     options: &WatchOptions,

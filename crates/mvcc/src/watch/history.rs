@@ -55,6 +55,7 @@ pub trait History {
             let events = whole_revisions.iter().flat_map(|revision| &revision.events);
             let wanted = events.filter(|event| revisions.contains(&event.revision));
             let wanted: Vec<EventRecord> = wanted.take(rows_max.max(1)).cloned().collect();
+            // The first revision may have only events before the start of the range. Then the next ones are read.
             match whole_revisions.last() {
                 Some(last) if wanted.is_empty() => from = last.main + 1,
                 _ => return Ok(wanted),

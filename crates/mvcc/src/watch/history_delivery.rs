@@ -28,6 +28,7 @@ const ENCODERS_MAX: usize = 2;
 
 impl<H: History> WatchHub<H> {
     /// Sends an event range to the watcher at `first`, and to the others that need it, until the step's limit is reached.
+    /// Adds the work done to `work`.
     pub(super) fn send_event_range(
         &mut self,
         first: Position,
@@ -44,11 +45,12 @@ impl<H: History> WatchHub<H> {
                 _ => self.send_revisions(&watchers, events),
             };
         };
-        // The revision was too large for the memory, so its events are deferred.
+        // The revision was too large for the memory. `spans` says only where each watched range has events in it, so
+        // the responses are deferred: their events are read when the client has room for them.
         for Position { watcher, .. } in watchers {
             let Need { range, filter, .. } = self.need_of(watcher, events.from);
             let Some(span) = spans.span(range, filter) else {
-                // The search did not cover this range.
+                // The search did not cover this range. The watcher stays in the queue for a later one.
                 continue;
             };
             let batch = match span {
@@ -60,7 +62,8 @@ impl<H: History> WatchHub<H> {
         Ok(())
     }
 
-    /// Sends a revision with so many events that they are sorted by key, once for all turns.
+    /// Sends a single revision with very many events to watchers, until the step's limit of work is reached. Its events
+    /// are sorted by key, so that each range finds its own quickly. The encoder is cached, so later turns need no sort.
     fn send_large_revision(
         &mut self,
         watchers: &[Position],
@@ -83,6 +86,7 @@ impl<H: History> WatchHub<H> {
             if work < self.options.step_work_max() && self.accepts_events(watcher) {
                 let Need { range, filter, .. } = self.need_of(watcher, next);
                 let encoded = encoder.encode(&self.source, range, filter, &mut work)?;
+                // Without events, the batch is empty, and only the watcher's cursor moves.
                 let (batch, _) = encoded.unwrap_or_default();
                 self.send_up_to(watcher, main, &batch);
             }
@@ -93,6 +97,10 @@ impl<H: History> WatchHub<H> {
     }
 
     /// Sends whole revisions to watchers, until the step's limit of responses or of work is reached.
+    ///
+    /// A *backlog* is the number of responses that are due if each revision gets its own. If that of a stream is too
+    /// large, any revisions may be merged into one response. Otherwise only those up to the watcher's `live_revision`,
+    /// which predate the watcher, may be merged.
     fn send_revisions(&mut self, watchers: &[Position], events: &EventRange) -> Result<(), Error> {
         let watchers = self.grouped_by_content(watchers);
         let options = self.options.clone();
@@ -141,7 +149,8 @@ impl<H: History> WatchHub<H> {
         Ok(())
     }
 
-    /// Moves each watcher up to the first one that gets the same bytes, so that they are served in the same step.
+    /// Reorders watchers so that those with the same events are adjacent and are served in the same step. Each such set
+    /// takes the place of its first watcher.
     fn grouped_by_content(&self, watchers: &[Position]) -> Vec<Position> {
         let mut watchers = watchers.to_vec();
         let mut first_ranks = BTreeMap::new();
@@ -198,7 +207,8 @@ impl<H: History> WatchHub<H> {
         }
     }
 
-    /// Queues events, if there are any. Returns false if the stream is full.
+    /// Queues events, if there are any, with `revision` in the header. Returns false if the stream is full. A watcher
+    /// that gets events is no longer `quiet`, so it skips its next periodic progress notification.
     fn try_send(&mut self, watcher: WatcherIndex, revision: i64, events: &EventBatch) -> bool {
         if events.is_empty() {
             return true;

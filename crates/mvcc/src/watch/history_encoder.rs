@@ -74,7 +74,8 @@ impl<'a> HistoryEncoder<'a> {
         }
     }
 
-    /// Adds the positions of the events that a group watches to `matches`, unless it has them.
+    /// Adds the positions of the events that a group watches to `matches`, unless it has them. The first few groups are
+    /// compared with every event. For more groups, it is cheaper to sort the events by key once and search them.
     fn match_group(&mut self, group: GroupIndex, range: &PackedRange) {
         if self.matches.contains_key(&group) {
             return;
@@ -135,6 +136,7 @@ impl<'a> HistoryEncoder<'a> {
         self.match_group(group, range);
         let first = self.matches_before(group, next);
         let merged_end = self.matches_before(group, merged_max.saturating_add(1));
+        // Watchers that begin at the same event and may merge the same events get the same response.
         let cache_key = (group, filter, first, merged_end.max(first));
         if let Some(batch) = self.batches.get(&cache_key) {
             return Ok(batch.clone());
@@ -170,6 +172,7 @@ impl<'a> HistoryEncoder<'a> {
                 let bytes = builder.len_bytes() + event.record.len();
                 is_deferred = self.budget.defers(source, bytes, span.start);
             }
+            // A deferred response has no encoded events. The loop only continues to find the end of this revision.
             if is_deferred {
                 continue;
             }
@@ -181,7 +184,8 @@ impl<'a> HistoryEncoder<'a> {
             Some(revisions) if is_deferred => defer(source, range, filter, revisions),
             _ => builder.finish(),
         };
-        // A revision that may not be merged has its own number in the header, as for a synced watcher.
+        // A revision that may not be merged has its own number in the header, as for a synced watcher. Otherwise the
+        // header has the last revision up to which the watcher now has all events.
         let header_revision = if last_main > merged_max {
             last_main
         } else {

@@ -193,7 +193,8 @@ impl<H: History> WatchHub<H> {
         stream
     }
 
-    /// Closes a stream, and drops its watchers and queued responses. Later calls with its id do nothing.
+    /// Closes a stream, and drops its queued responses. Its watchers are removed by later calls of `advance`, a limited
+    /// number at a time. Later calls with its id do nothing.
     pub fn close_stream(&mut self, stream: StreamId) {
         let Some(at) = self.streams.resolve(stream) else {
             return;
@@ -217,6 +218,7 @@ impl<H: History> WatchHub<H> {
         if start_revision < 0 {
             return self.push_rejection(at, NEGATIVE_START.into());
         }
+        // As in etcd, an empty key means the smallest key, one zero byte.
         let key = if request.key.is_empty() {
             Bytes::from_static(&[0])
         } else {
@@ -234,7 +236,8 @@ impl<H: History> WatchHub<H> {
             no_put: request.no_put,
             no_delete: request.no_delete,
         };
-        // The order matters. Revisions that are skipped after this have been matched with the new range.
+        // The range is subscribed before `current` is read. The event log has then matched all later revisions against
+        // it, so the hub cannot skip one that this watcher needs.
         let group = self.groups.acquire(&range);
         self.skip_unwatched();
         let current = self.source.event_log().last_revision();
@@ -243,6 +246,7 @@ impl<H: History> WatchHub<H> {
         } else {
             start_revision
         };
+        // Revisions up to this one may share a response, and the watcher gets no progress before the hub reaches it.
         let live_revision = if start_revision == 0 {
             0
         } else {
@@ -282,7 +286,8 @@ impl<H: History> WatchHub<H> {
         self.begin_delivery(watcher, start_revision, next);
     }
 
-    /// Gives a new watcher its first state. `next` is the first revision that it needs.
+    /// Gives a new watcher its first state, or cancels it if its requested `start_revision` is compacted. `next` is the
+    /// first revision that it needs.
     fn begin_delivery(&mut self, watcher: WatcherIndex, start_revision: i64, next: i64) {
         self.enter_state(watcher, next);
         let compact_revision = self.source.compact_revision();
@@ -377,7 +382,8 @@ impl<H: History> WatchHub<H> {
     }
 
     /// Replaces the store after a snapshot was installed. Watchers keep their cursors. They get newer events of the new store as
-    /// history, and no event is sent again.
+    /// history, and no event is sent again. The hub first skips what the old log knows to be unwatched, then subscribes
+    /// to the new log and drops its caches of the old store.
     pub fn replace_source(&mut self, source: H) {
         self.skip_unwatched();
         let signal = self.groups.subscription().signal.clone();
@@ -443,13 +449,15 @@ impl<H: History> WatchHub<H> {
         }
     }
 
-    /// Removes a watcher, and returns the next revision that it needed.
+    /// Removes a watcher from its state, its group and its stream, and returns the next revision that it needed.
     fn remove_watcher(&mut self, watcher: WatcherIndex) -> i64 {
         let next = self.leave_state(watcher);
         let watcher = self.watchers.remove(watcher);
         if self.watchers.len() == 0 {
+            // No watcher is left to receive the rest of the delivery.
             self.large_delivery = None;
         }
+        // The changes that the key index has listed for its range are dropped, unless another watcher needs them.
         let uses_index = true;
         self.change_lists
             .drop_unused(watcher.subject(uses_index), &self.queue);

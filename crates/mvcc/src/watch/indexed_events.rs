@@ -41,7 +41,8 @@ impl Selection {
 }
 
 impl IndexedEvents {
-    /// Sorts the events. The deletion of a range is sorted already, and needs only a pass over its keys.
+    /// Sorts the puts and the deletions by key, and sums up their sizes. Events that are already in key order, like
+    /// those of a range deletion, need only one pass.
     pub(super) fn new(revisions: Vec<Arc<RevisionEvents>>) -> IndexedEvents {
         let mut starts = Vec::with_capacity(revisions.len());
         let mut count = 0;

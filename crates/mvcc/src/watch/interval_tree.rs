@@ -132,6 +132,8 @@ impl<N: Copy> IntervalTree<N> {
         if at == NONE {
             return new;
         }
+        // A node with a higher priority belongs nearer the root, so `new` takes this place and the subtree is split
+        // into its two children.
         if self.node(new).priority > self.node(at).priority {
             let (left, right) = self.split(ranges, at, new);
             self.node_mut(new).left = left;

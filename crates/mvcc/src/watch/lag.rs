@@ -29,7 +29,8 @@ impl<H: History> WatchHub<H> {
         Some(self.watched_range(watcher.group))
     }
 
-    /// Returns the range of the watcher of a stream that is furthest behind, and by how many revisions it is.
+    /// Returns the range of the watcher of a stream that is furthest behind, and by how many revisions it is. Returns
+    /// `None` if the stream is closed or has no unsynced watcher.
     #[doc(hidden)]
     pub fn lag_of(&self, stream: StreamId) -> Option<(WatchedRange<'_>, i64)> {
         let stream = self.streams.at(self.streams.resolve(stream)?);

@@ -75,7 +75,8 @@ impl<H: History> WatchHub<H> {
         Ok(())
     }
 
-    /// Ends the delivery early, if there is one. The watchers that it has served wait for the revision after it.
+    /// Ends the delivery early, if there is one. The watchers that it has served wait for the revision after it, so
+    /// they get no event twice. Watchers that were kept unsynced only because of the delivery become synced again.
     pub(super) fn abandon_large_delivery(&mut self) {
         let Some(delivery) = self.large_delivery.take() else {
             return;
@@ -118,7 +119,8 @@ impl<H: History> WatchHub<H> {
         Ok(false)
     }
 
-    /// Encodes the events for each filter that members of a group have. The group may have been removed.
+    /// Encodes the events for each filter that synced watchers of a group have, and adds the work done to `work`.
+    /// Returns nothing if the group was removed after it was found.
     fn encode_group(
         &self,
         encoder: &mut IndexedEncoder,

@@ -50,6 +50,7 @@ impl<H: History> WatchHub<H> {
                 };
                 self.streams.push(stream, response);
             }
+            // The next interval begins. Sending events to the watcher clears this flag.
             watcher.quiet = true;
         }
     }

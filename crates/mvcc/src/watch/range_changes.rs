@@ -51,7 +51,8 @@ pub(super) struct ChangeQuery<'a> {
 }
 
 impl ChangeLists {
-    /// Returns the first changes that a query asks for, of up to `room_bytes`. Returns `None` if it needs a scan.
+    /// Returns the first changes that a query asks for, of about `room_bytes`, from a cached list or a new one. A new
+    /// list is cached if its rest is needed later. Returns `None` if the watcher must scan the backend instead.
     pub(super) fn next_changes(
         &mut self,
         reader: &Reader,
@@ -97,8 +98,12 @@ impl ChangeLists {
 }
 
 impl RangeChanges {
-    /// Lists fewer than `changes_max` changes in the first revisions of a query, and adds its effort to `work`. Returns
-    /// `None` if the range has more than half as many keys, including deleted ones. Compacted changes may be missing.
+    /// Lists the changes that a query asks for from the key index, and adds its effort to `work`. Whenever the list
+    /// reaches `changes_max`, its newer half is dropped, so it may cover only the first revisions of the query.
+    /// Compacted changes may be missing.
+    ///
+    /// Returns `None` if a scan is cheaper: the range has too many keys, including deleted ones, for `changes_max` or
+    /// for the number of revisions, or the first revision alone has too many changes.
     fn list(
         reader: &Reader,
         query: ChangeQuery<'_>,

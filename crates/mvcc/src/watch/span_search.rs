@@ -35,7 +35,8 @@ impl Ranges<u32> for Vec<PackedRange> {
 }
 
 impl SpanSearch {
-    /// Creates a search of the revision `main`, for the first ranges of `watched`. A range may be given several times.
+    /// Creates a search of the revision `main` for the ranges in `watched`, as many as one step can handle. A range
+    /// that is given several times is searched once.
     pub(super) fn new<'a>(
         main: i64,
         watched: impl Iterator<Item = &'a PackedRange>,
@@ -97,7 +98,8 @@ impl SpanSearch {
         Ok(Some(main))
     }
 
-    /// Returns the result for watchers from revision `from` on. No events may lie between it and the searched revision.
+    /// Turns the finished search into an event range that has spans in place of events. It begins at revision `from`,
+    /// so no events may lie between that and the searched revision.
     pub(super) fn finish(self: Box<Self>, from: i64) -> EventRange {
         let mut events = EventRange::new(from, self.next.main + 1, Vec::new());
         events.bytes = size_of_val(&self.spans[..]) + size_of_val(&self.ranges[..]);

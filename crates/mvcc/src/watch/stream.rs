@@ -191,7 +191,9 @@ impl Streams {
         }
     }
 
-    /// Returns the bytes to read for an unsynced watcher, or `None` if its stream must first be read, or a reservation released.
+    /// Returns how many bytes may be read for an unsynced watcher of a stream. Returns `None` if the stream is closed
+    /// or full, or if it is not empty and at most half of its limit is free. Room that is reserved for running file
+    /// reads counts as used. If it lacks room without any reservation of its own, the stream is also marked as full.
     pub(super) fn room_for_turn(&mut self, at: StreamIndex) -> Option<usize> {
         let room = self.room_bytes(at, self.streams[at].reserved_bytes, self.reserved_bytes);
         let stream = &mut self.streams[at];
@@ -232,7 +234,8 @@ impl Streams {
         self.mark_ready(at);
     }
 
-    /// Reports a stream as ready if its next response can be taken, or if nobody has requested its previous key-values yet.
+    /// Adds a stream with queued responses to the ready list, unless it is there already or is known to wait for
+    /// previous key-values.
     fn mark_ready(&mut self, at: StreamIndex) {
         let stream = &mut self.streams[at];
         if !stream.ready && !stream.outbox.is_empty() && !self.incomplete.contains(&at) {
@@ -279,7 +282,8 @@ impl Streams {
     }
 
     /// Queues events for a watcher, in fragments if they are large and `fragment` is set. Returns `Full` and queues nothing if
-    /// they do not fit; they always fit into an empty queue.
+    /// they do not fit or the queue has too many responses; they always fit into an empty queue. The stream then stays
+    /// full until it is half empty. Events for a closed stream are dropped.
     pub(super) fn send(
         &mut self,
         at: StreamIndex,
@@ -301,7 +305,8 @@ impl Streams {
         let fits = self.fits(at, response.queued_bytes());
         let stream = &mut self.streams[at];
         let backlog_max = self.options.backlog_responses_max();
-        // Beyond so many responses, revisions are merged as in etcd. A client needs more time for a response than for an event.
+        // The number of responses is limited too, because a client needs more time for a response than for an event.
+        // Beyond the limit, the watchers become unsynced, and their revisions are then merged as in etcd.
         let responses_max = stream.watchers.len().max(2 * backlog_max);
         if !fits || stream.outbox.len() >= responses_max {
             stream.is_full = true;
@@ -394,7 +399,8 @@ impl Streams {
         out
     }
 
-    /// Updates a stream after responses of `bytes` bytes have left its queue.
+    /// Updates a stream after responses of `bytes` bytes have left its queue: its byte counts, whether it is still
+    /// full, whether its next response waits for previous key-values, and whether it is ready.
     fn finish_removal(&mut self, at: StreamIndex, bytes: usize) {
         let stream = &mut self.streams[at];
         self.pending_bytes -= bytes;
@@ -457,6 +463,9 @@ impl Stream {
     }
 
     /// Removes the record of a watcher's start revision when the watcher is removed.
+    ///
+    /// The records only hold back progress responses until the hub's cursor, `synced_revision`, reaches them. So a
+    /// revision that is reached is dropped as a whole, even if other watchers are still counted for it.
     pub(super) fn remove_future_start(&mut self, start_revision: i64, synced_revision: i64) {
         if let Some(count) = self.future_starts.get_mut(&start_revision) {
             *count -= 1;

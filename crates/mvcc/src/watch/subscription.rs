@@ -101,7 +101,8 @@ impl Subscribers {
         }
     }
 
-    /// Records the next revisions of the log, and wakes the idle subscribers whose ranges contain one of their keys.
+    /// Records the next revisions of the log, and wakes the idle subscribers whose ranges contain one of their keys. If
+    /// matching the keys is too much work, wakes all idle subscribers that have a range.
     pub(crate) fn announce(&mut self, revisions: &[Arc<RevisionEvents>]) {
         let cursor = self.last;
         self.last = revisions.last().map_or(cursor, |newest| newest.main);
@@ -246,6 +247,8 @@ impl Subscription {
         self.shared.lock().remove_range(self.index, range);
     }
 
+    /// Returns the revision up to which the subscriber has nothing to read: its cursor, or the end of the log if it is
+    /// idle.
     pub(super) fn skippable(&self) -> Skippable {
         let shared = self.shared.lock();
         let cursor = shared.subscribers[self.index].cursor;

@@ -197,8 +197,9 @@ impl WatcherGroups {
             .expect("fewer than 2^32 watchers fit in memory")
     }
 
-    /// Removes the synced watcher at a position among a group's watchers with this filter. Returns the watcher that was
-    /// moved to this position, if there is one.
+    /// Removes the synced watcher at a position among a group's watchers with this filter. The last of them takes its
+    /// place, and is returned so that the caller can update its stored position. Returns `None` if no watcher has
+    /// moved.
     pub(super) fn remove_member(
         &mut self,
         group: GroupIndex,

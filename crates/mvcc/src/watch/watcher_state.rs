@@ -9,6 +9,9 @@ use super::watcher::State;
 
 impl<H: History> WatchHub<H> {
     /// Moves the cursor of the synced watchers without sending events. Watchers that need the skipped events become unsynced.
+    ///
+    /// Every watcher keeps the next revision that it needs. Those whose state depends on the move leave their state
+    /// before it, and get the one that fits the new cursor after it. A large delivery that is under way is abandoned.
     pub(super) fn move_synced_revision(&mut self, revision: i64) {
         self.log_first = self.source.event_log().first_revision();
         self.abandon_large_delivery();
@@ -46,6 +49,7 @@ impl<H: History> WatchHub<H> {
         let filter = watcher.filter;
         match watcher.state {
             State::Synced { position } => {
+                // Another watcher of the group may take over the freed position.
                 if let Some(moved) = self.groups.remove_member(group, filter, position) {
                     self.watchers[moved].state = State::Synced { position };
                 }
@@ -71,7 +75,8 @@ impl<H: History> WatchHub<H> {
         }
     }
 
-    /// Makes a watcher synced, unsynced or waiting for the future, depending on `next`, the next revision it needs.
+    /// Makes a watcher synced, unsynced or waiting for the future, depending on `next`, the next revision it needs. No
+    /// watcher becomes synced during a large delivery, which may already have served its group.
     pub(super) fn enter_state(&mut self, at: WatcherIndex, next: i64) {
         if next > self.synced_revision + 1 {
             self.future_watchers.insert((next, at));
@@ -85,7 +90,8 @@ impl<H: History> WatchHub<H> {
         }
     }
 
-    /// Makes a watcher unsynced, at the end of its stream's line.
+    /// Makes a watcher unsynced: it waits behind the other unsynced watchers of its stream for the events from revision
+    /// `next` on, which are read through the key index or from all events.
     pub(super) fn enter_queue(&mut self, at: WatcherIndex, next: i64) {
         let subject = self.subject_of(at, next);
         let stream = self.watchers[at].stream;

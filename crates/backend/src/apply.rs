@@ -99,7 +99,8 @@ impl ApplyTxn {
         self.write(table, key, None);
     }
 
-    /// Appends a row to [`Table::Key`]. The record is shared, not copied.
+    /// Appends a row to [`Table::Key`], and adds its record to the checksum that `take_content` returns. The record is
+    /// shared, not copied.
     ///
     /// # Panics
     /// The revision is not newer than all earlier ones, or a part of it is negative.

@@ -133,6 +133,7 @@ impl Backend {
             }),
             access: FileAccess::Allowed,
         };
+        // Values that the file lists as damaged are read now, so that the damage is known again after a restart.
         backend.shared.recall_damage()?;
         Ok(backend)
     }
@@ -317,6 +318,7 @@ impl Shared {
     }
 
     /// Begins a read transaction on the last snapshot and the memtables over it. After a failed read, it first recovers the file.
+    /// The transaction sees only the rows that each memtable has now.
     pub(crate) fn read(&self) -> ReadTxn {
         let mut view = self.view.read();
         if needs_recovery(&view.snapshot) {
@@ -357,6 +359,7 @@ impl Shared {
         view.active.commit(rows, writes, view.sequence);
         view.applied = applied;
         if let Some(first) = first {
+            // Readers compare against this bound without the lock, and skip the memtables for older revisions.
             self.pending_main_min
                 .fetch_min(first.main, Ordering::AcqRel);
             view.last_revision = last;

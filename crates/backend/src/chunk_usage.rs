@@ -55,7 +55,8 @@ impl ChunkUsage {
         unused_bytes(&self.chunks)
     }
 
-    /// Returns the chunks of the sparsest runs, so that the others have at most `unused_bytes_max`.
+    /// Returns the numbers of the chunks to empty: those of the sparsest runs, as many as needed so that the remaining
+    /// chunks have at most `unused_bytes_max` unused bytes.
     pub(crate) fn sparsest(&self, unused_bytes_max: u64) -> BTreeSet<u64> {
         let mut runs = Vec::from_iter(
             self.chunks

@@ -121,7 +121,8 @@ impl Damage {
         self.has_failed_read.store(true, Ordering::Release);
     }
 
-    /// Records and reports the I/O error of a reader. `wanted` is the revision that it has looked for.
+    /// Records the I/O error of a reader, and reports it if no other one is recorded. `wanted` is the revision that the
+    /// reader has looked for.
     pub(crate) fn add_unreadable(&self, extent: Extent, error: &Error, wanted: Option<Revision>) {
         let mut findings = self.findings.lock();
         if findings.unreadable.is_empty() {
@@ -187,7 +188,8 @@ impl Damage {
         }
     }
 
-    /// Records the failed read of a page with rows, and reports it if it is new. `wanted` is the revision that was looked for.
+    /// Records the failed read of a page with rows, and reports it if it is the first. `wanted` is the revision that
+    /// was looked for; `check_row` fails for it from now on.
     pub(crate) fn add_page(&self, error: &Error, wanted: Option<Revision>) {
         let mut findings = self.findings.lock();
         if findings.page.is_none() {
@@ -252,7 +254,8 @@ impl Damage {
         findings.values.keys().copied().collect()
     }
 
-    /// Records the failed read that has interrupted a write, and reports it unless a damaged value explains it.
+    /// Reports the failed read that has interrupted a write or a relocation, unless a damaged value may explain it.
+    /// Unlike `add_page`, it records no damaged page. If damage is known, notes that the file must still record that.
     pub(crate) fn report_page(&self, error: &Error) {
         let mut findings = self.findings.lock();
         if findings.values.is_empty() {

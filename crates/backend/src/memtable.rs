@@ -81,7 +81,8 @@ impl Memtable {
         self.data.read()
     }
 
-    /// Moves the writes of one batch into the memtable.
+    /// Moves the writes of one batch into the memtable. `sequence` is the number of the commit, by which readers that
+    /// began earlier ignore its values.
     pub(crate) fn commit(
         &self,
         rows: Vec<RevisionRow>,
@@ -98,7 +99,8 @@ impl Memtable {
         }
     }
 
-    /// Overwrites the value of a key if the memtable has the key.
+    /// Writes a newer value of a key, or its deletion for `None`, as commit number `sequence`. Does nothing unless the
+    /// memtable has the key.
     pub(crate) fn overwrite(
         &self,
         table: Table,

@@ -67,8 +67,9 @@ impl NodeCache {
         self.0.read()
     }
 
-    /// Caches a node, or its beginning, unless it is too large. The whole node must have matched `link`. Only a leaf of table `key`
-    /// has `rows`.
+    /// Caches a node, or its beginning, unless it is too large, and evicts others to stay within the capacity. The
+    /// whole node must have matched `link`. Only a leaf of table `key` has `rows`, by which `record` finds its
+    /// revisions.
     pub(crate) fn insert(&self, link: Link, bytes: &[u8], rows: Box<[RowSpan]>) {
         let node = Box::new(CachedNode {
             link,
@@ -104,6 +105,8 @@ impl NodeCache {
         let nodes = self.0.read();
         let RowPlace { page, row, span } = nodes.rows.find(revision)?;
         let node = nodes.by_page[page].as_deref()?;
+        // An empty span means that the row is only a head. Its large record is there only if `offer_record` has kept
+        // it.
         let record = if span.is_empty() {
             node.large_records.get(row)?
         } else {
@@ -149,7 +152,8 @@ impl NodeCache {
     /// Sets the capacity, and evicts the nodes beyond it.
     pub(crate) fn set_capacity(&self, capacity_bytes: u64) {
         let mut nodes = self.0.write();
-        // The capacity falls step by step, so that no reader has to evict the rest.
+        // `bump` lets other threads use the cache between evictions. The capacity follows the size down, so that an
+        // `insert` in between does not have to evict all the rest.
         while nodes.bytes > capacity_bytes {
             nodes.evict();
             nodes.capacity_bytes = nodes.bytes;
@@ -158,7 +162,7 @@ impl NodeCache {
         nodes.capacity_bytes = capacity_bytes;
     }
 
-    /// Drops the nodes that were not used since the last call.
+    /// Drops the nodes that were not used since the last call. Releases the lock for readers after every few nodes.
     pub(crate) fn drop_unused(&self) {
         let mut nodes = self.0.write();
         for passed in 1..=nodes.clock.len() {
@@ -195,7 +199,7 @@ impl Nodes {
         (was_read && fits).then_some(place)
     }
 
-    /// Drops one node: the first unused one among the next few, if there is any.
+    /// Drops one node: the first unused one among the next `STEP_NODES`, or else the one after them.
     fn evict(&mut self) {
         let count = self.clock.len();
         for _ in 0..STEP_NODES {

@@ -269,6 +269,7 @@ impl PagedFile {
         self.write_guarded(|| self.resize(len))
     }
 
+    /// Writes the changed checksums, and syncs the file and its superblock. Does nothing during a bulk load.
     pub(crate) fn sync_data(&self) -> io::Result<()> {
         if self.is_bulk_loading.load(Ordering::Acquire) {
             return Ok(());
@@ -286,6 +287,7 @@ impl PagedFile {
             if is_header(offset, data.len()) {
                 return self.write_header(offset, data);
             }
+            // The old nodes on these pages are gone, so the new content must not be checked against their links.
             self.unverified.overwrite(offset, data.len());
             for (first, span) in split_by_group(offset, data.len()) {
                 self.write_pages(first, &data[span])?;
@@ -347,7 +349,8 @@ impl PagedFile {
         page_checksum(self.identity, page, content)
     }
 
-    /// Writes pages of one group, and records their checksums.
+    /// Writes pages of one group, from page number `first` on, and records their checksums in memory. The next sync
+    /// writes these to the file.
     fn write_pages(&self, first: u64, data: &[u8]) -> io::Result<()> {
         self.load_group(first / GROUP_PAGES, ReadMode::Wait)?;
         let mut is_reused = false;
@@ -366,7 +369,8 @@ impl PagedFile {
             group.dirty = true;
         }
         if is_reused {
-            // If the process is killed before the sync, a scrub must not compare the new pages with the old checksums.
+            // The old checksums in the file are cleared first. Otherwise, if the process is killed before the sync, a
+            // scrub would compare the new pages with them and report damage.
             let unwritten = UNWRITTEN.to_le_bytes().repeat(data.len() / PAGE_LEN);
             let offset_in_checksums = first % GROUP_PAGES * size_of::<u32>() as u64;
             let offset = checksums_offset(first / GROUP_PAGES) + offset_in_checksums;
@@ -445,6 +449,7 @@ impl PagedFile {
         let pages = len / PAGE_BYTES;
         let kept = pages % GROUP_PAGES;
         if kept == 0 {
+            // The file ends at the end of a group, so the later checksum pages are cut off as a whole.
             return Ok(());
         }
         self.load_group(pages / GROUP_PAGES, ReadMode::Wait)?;
@@ -582,7 +587,8 @@ fn lock(file: &dyn File, path: &Path) -> Result<(), Error> {
     }
 }
 
-/// Returns the newest intact superblock and the number of its copy.
+/// Returns the newest intact superblock and the number of its copy. `physical` is the length of the file. Fails if
+/// neither copy is intact, or if one has a newer format.
 fn choose_superblock(
     file: &dyn File,
     path: &Path,

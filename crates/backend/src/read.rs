@@ -65,7 +65,7 @@ impl ReadTxn {
         self.applied
     }
 
-    /// Returns the value of a key.
+    /// Returns the value of a key, from the newest memtable that has it, or else from the file.
     ///
     /// # Errors
     /// [`Error::Corrupt`] or [`Error::Io`] if the file cannot be read.
@@ -74,6 +74,7 @@ impl ReadTxn {
             && let Some((rev, tombstone)) = Revision::from_table_key(key)
             && let Some(row) = self.pending_row(rev)
         {
+            // The tombstone flag is a part of the key.
             return Ok((row.tombstone == tombstone).then_some(row.record));
         }
         if table == Table::Meta {
@@ -285,7 +286,8 @@ impl ReadTxn {
         })
     }
 
-    /// Returns up to `limit` rows each from the file and from every memtable, the oldest of these sources first.
+    /// Returns up to `limit` rows each from the file and from every memtable, the oldest of these sources first. For
+    /// table `meta`, a last source has the consistent index and its term, which the memtables do not hold.
     fn scan_steps(
         &self,
         table: Table,

@@ -128,7 +128,7 @@ impl RedbFile {
         RedbFile::with_storage(storage.clone(), storage, options)
     }
 
-    /// Opens or creates the redb database on `backend`, which leads to `storage`.
+    /// Opens or creates the redb database. redb does its I/O through `backend`, which is `storage` or a wrapper of it.
     fn with_storage(
         storage: RedbStorage,
         backend: impl StorageBackend,
@@ -138,7 +138,8 @@ impl RedbFile {
         let repair_flag = Arc::clone(&was_rebuilt);
         let database = Builder::new()
             .set_cache_size(options.page_cache_bytes)
-            // Only an interrupted `shrink` needs a repair. It must not end at an older commit without the operator's consent.
+            // redb repairs only after an interrupted `shrink`. The repair is aborted if it would fall back to an older
+            // commit, because that would lose writes without the operator's consent.
             .set_repair_callback(move |repair| {
                 repair_flag.store(true, Ordering::Relaxed);
                 if FALLBACK_PROGRESS.contains(&repair.progress()) {
@@ -291,7 +292,8 @@ impl RedbFile {
             txn.commit()
         };
         let result = run();
-        // Closing the database would commit the finished parts. After a failed read, it cannot write anyway.
+        // Closing the database would commit the parts that this write has finished, so all further writes are blocked.
+        // After a failed read that is not needed, since this database cannot write any more.
         if result.is_err() && !self.has_failed() {
             self.pages().block_writes();
         }
@@ -305,6 +307,7 @@ impl RedbFile {
         applied: Applied,
         before: StateRow,
     ) -> Result<StateRow, Error> {
+        // The first flush ends a bulk load, so that its sync makes the whole file durable.
         self.pages().set_bulk_loading(false);
         let mut state = StateRow { applied, ..before };
         self.write(|txn| {
@@ -323,6 +326,7 @@ impl RedbFile {
         work: &MaintenanceWork,
         before: StateRow,
     ) -> Result<StateRow, Error> {
+        // Like a flush, this ends a bulk load.
         self.pages().set_bulk_loading(false);
         let mut state = before;
         self.write(|txn| {
@@ -334,6 +338,7 @@ impl RedbFile {
             let deleted = deleted.map(|(rev, tombstone)| (rev.table_key(*tombstone), None));
             self.write_rows(txn, Table::Key, deleted, &mut state)?;
             if work.reset_high_water {
+                // `write_state` raises it again to the size in use.
                 state.high_water_bytes = 0;
             }
             write_state(txn, &mut state)
@@ -377,7 +382,8 @@ impl RedbFile {
         }
     }
 
-    /// Appends the next rows to the end of their table, until they reach `append_part_bytes`. A cursor fills page after page.
+    /// Appends the next rows to the end of their table, until they reach `append_part_bytes`, and adds their size to
+    /// `state`. Large values go into chunks. The rows are inserted through a cursor, which fills page after page.
     fn append_part<'a>(
         &self,
         txn: &WriteTransaction,
@@ -408,7 +414,7 @@ impl RedbFile {
         chunks.map_or(Ok(()), ChunkWriter::finish)
     }
 
-    /// Sets or deletes rows anywhere in a table. No key may be set twice.
+    /// Sets or deletes (`None`) rows anywhere in a table, and updates the size in `state`. No key may be set twice.
     fn write_rows<'a>(
         &self,
         txn: &WriteTransaction,
@@ -454,6 +460,7 @@ impl RedbFile {
             return Ok(None);
         }
         if self.pages().damage().is_found() {
+            // Changing the chunks could make redb read a damaged page, so new values stay in their rows.
             return Ok(Some(ChunkWriter::read_only()));
         }
         let large_value_bytes = self.pages().thresholds().large_value_bytes;

@@ -127,7 +127,8 @@ impl StorageBackend for RedbStorage {
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         let result = self.pages.read(offset, out);
-        // This comes after the read, because the successor of this database may have begun during it.
+        // The check comes after the read: if the file was reopened meanwhile, the new database may have overwritten the
+        // page. It also comes before `record_failure`, so that the first failure keeps its own error.
         self.check_not_failed()?;
         if let Err(error) = &result {
             self.record_failure(

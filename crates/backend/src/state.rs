@@ -61,7 +61,8 @@ impl StateRow {
             .concat()
     }
 
-    /// Takes the digest from its row, if that belongs to this state.
+    /// Takes the digest from its own row, if that row has the index of this state. A digest that an earlier release has
+    /// stored in the state row takes precedence.
     pub(crate) fn with_digest(mut self, row: &[u8]) -> StateRow {
         if let ([index, digest], []) = row.as_chunks::<8>()
             && u64::from_le_bytes(*index) == self.applied.index

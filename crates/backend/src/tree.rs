@@ -303,6 +303,8 @@ impl<'a> Node<'a> {
         low
     }
 
+    /// Returns the offsets of the node's key ends, value ends and keys, as the table at the top of this file lays them
+    /// out.
     fn sections(self) -> Sections {
         // Keys or values of a fixed width have no ends.
         let ends_bytes = |width: Option<u8>| match width {

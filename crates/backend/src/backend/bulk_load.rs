@@ -63,6 +63,7 @@ impl Backend {
         }
         let (guard, snapshot) =
             shared.write_file(&mut writer, |file, state| file.append(rows, state))?;
+        // The new snapshot is published to readers. A panic before `disarm` poisons the backend.
         let mut view = shared.view.write();
         let old_snapshot = std::mem::replace(&mut view.snapshot, snapshot);
         view.durable = writer.state;
@@ -71,6 +72,7 @@ impl Backend {
         view.flushed_revision = newest.or(view.flushed_revision);
         drop(view);
         guard.disarm();
+        // The old snapshot is freed only now, without the view's lock.
         drop(old_snapshot);
         Ok(())
     }

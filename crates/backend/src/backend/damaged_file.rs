@@ -53,9 +53,11 @@ impl Backend {
         self.damaged_values().pop().map(|value| value.to_string())
     }
 
-    /// Returns true if the error of a read comes from damage, after which other rows can still be read.
+    /// Returns true if the error of a read comes from damage that the backend can work around, so that other rows can
+    /// still be read.
     #[must_use]
     pub fn gets_around(&self, error: &Error) -> bool {
+        // After one failed read, redb fails all open transactions. Their readers may see that as `Poisoned`.
         let is_read_error = matches!(
             error,
             Error::Corrupt { .. } | Error::Io { .. } | Error::Poisoned
@@ -83,8 +85,8 @@ impl Backend {
         }
     }
 
-    /// Compares some pages of the file with their checksums, past all caches. The first step has the position 0. A step in a
-    /// file that is being replaced finds nothing.
+    /// Compares some pages of the file with their checksums, bypassing all caches. `from` is 0 for the first step, and
+    /// then the `next` of the previous one. A step in a file that is being replaced finds nothing.
     ///
     /// # Errors
     /// The file cannot be opened.
@@ -96,14 +98,15 @@ impl Backend {
         let direct = direct.map_err(|e| io_error(path, e))?;
         let mut step = pages.scrub_step(&*direct, from);
         drop(direct);
+        // If this file has lost its name, `path` may have led to its replacement, whose pages have other checksums.
         if pages.file().is_removed().unwrap_or(true) {
             step.suspects.clear();
         }
         Ok(step)
     }
 
-    /// Reads all pages of the last commit past all caches, and returns their damage. Returns `None` if the file was replaced or
-    /// opened again meanwhile.
+    /// Reads all pages of the last commit, bypassing all caches, and returns their damage. Returns `None` if the file
+    /// was replaced or opened again meanwhile, because the result is then unreliable.
     ///
     /// # Errors
     /// The file cannot be opened, or its list of tables is lost.
@@ -114,7 +117,7 @@ impl Backend {
         let pages = snapshot.file().pages();
         let direct = disk.open_direct(pages.path(), OpenMode::Read);
         let direct = direct.map_err(|e| io_error(pages.path(), e))?;
-        // Between two writes, the header is that of a complete commit.
+        // The header is copied while no write is in progress, so that it is that of a complete commit.
         let writer = self.shared.writer.lock();
         let raw = pages.raw(direct);
         drop(writer);
@@ -145,7 +148,8 @@ impl Backend {
 }
 
 impl Shared {
-    /// Reads the values that the file lists as damaged, so that they are known as such again if they still are.
+    /// Reads the values that the file lists as damaged, so that those which still fail are recorded as damaged again.
+    /// The file is reopened after each failed read, since redb then fails every operation.
     pub(super) fn recall_damage(&self) -> Result<(), Error> {
         let file = Arc::clone(self.snapshot().file());
         let Some(revisions) = file.read_damaged_revisions()? else {
@@ -153,7 +157,8 @@ impl Shared {
         };
         let damage = file.pages().damage();
         damage.set_found();
-        // The list is not written until all are read, or a crash would leave a shorter one.
+        // The lock keeps the list from being rewritten until all are read. Otherwise a crash could leave a shorter
+        // list.
         let mut writer = self.writer.lock();
         for revision in revisions {
             // A failed read records the damage itself. Its error matters only if the file has become unreadable.
@@ -219,7 +224,8 @@ impl Shared {
     }
 }
 
-/// Forgets the damaged values that a compaction has deleted. A reader of an older snapshot may have added one since.
+/// Forgets the damaged values whose rows a compaction has deleted. All are checked, because a reader of an older
+/// snapshot may record a value even after its deletion.
 pub(super) fn forget_deleted_values(snapshot: &Snapshot) {
     let damage = snapshot.file().pages().damage();
     for value in damage.values() {

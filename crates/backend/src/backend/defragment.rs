@@ -227,7 +227,10 @@ impl DefragmentJob {
         }
     }
 
-    /// Runs one step. Returns `None` if more steps are needed, and otherwise whether the file was copied.
+    /// Runs one step: creates the copy, or copies the next rows and updates those that have changed, or renames the
+    /// finished copy over the file, or frees a part of the old file's space.
+    ///
+    /// Returns `None` if more steps are needed, and otherwise whether the file was copied.
     fn advance(&mut self) -> Result<Option<bool>, Error> {
         if let Some(replaced) = self.replaced.take() {
             self.replaced = replaced.step();
@@ -250,9 +253,11 @@ impl DefragmentJob {
         let changed_rows = read_changed(&snapshot, changed_keys)?;
         drop(snapshot);
         if let Some(mut writer) = writer {
+            // `next_rows` has updated `at_end`: it is still true if this step has read all remaining rows.
             if copy.at_end {
                 let old_snapshot =
                     shared.replace_file(&mut writer, copy, &changed_rows, &new_rows)?;
+                // `replace_file` has stopped the recording of changes, and the copy must not be removed on drop.
                 self.records_changes = false;
                 self.copy = None;
                 drop(writer);
@@ -274,7 +279,7 @@ impl DefragmentJob {
     }
 
     /// Runs the first step: creates the empty copy and returns `None`. If a copy would gain too little, only resets the
-    /// size that quotas use, and returns `Some(false)`.
+    /// size that quotas use, and returns `Some(false)`. A file with an older format or with damage is always copied.
     fn begin(&mut self) -> Result<Option<bool>, Error> {
         let backend = self.backend();
         let in_use_bytes = self.before.in_use_bytes;
@@ -323,6 +328,7 @@ impl DefragmentJob {
 impl Drop for DefragmentJob {
     fn drop(&mut self) {
         if let Some(copy) = self.copy.take() {
+            // Closing the database would otherwise write to the abandoned copy.
             copy.file.pages().block_writes();
             self.remove(&copy.path);
         }
@@ -348,6 +354,7 @@ impl Shared {
         if !*self.owns_path.lock() {
             return Err(Error::Replaced);
         }
+        // After a failed read, this opens the file again, so that the snapshot below is usable.
         self.recover(writer);
         let empty = ChangedRows::new(&writer.file);
         let changed = writer.changed_rows.replace(empty).unwrap_or_default();
@@ -360,8 +367,8 @@ impl Shared {
         Ok((copied.collect(), Arc::clone(&self.view.read().snapshot)))
     }
 
-    /// Writes the last `changed` and new `rows` to the copy, checks its size, and renames it over the file, durably. Returns
-    /// the last snapshot of the old file.
+    /// Writes the last `changed` and new `rows` to the copy, checks its size, and renames it over the file, durably.
+    /// Then switches the writer and new readers to the copy. Returns the last snapshot of the old file.
     fn replace_file(
         &self,
         writer: &mut FileWriter,
@@ -387,8 +394,8 @@ impl Shared {
         let io = |source| io_error(&path, source);
         let target = self.disk.resolve(&path).map_err(io)?;
         self.disk.rename(&copy.path, &target).map_err(io)?;
-        // Until the directory is synced, a crash may leave the old file or the copy. Before that, nothing more may become durable
-        // in either.
+        // Until the directory is synced, a crash may leave the old file or the copy, so neither may get further writes.
+        // If the sync fails, the guard poisons the backend.
         let guard = PoisonGuard::new(self, &writer.file);
         let parent = path.parent().filter(|parent| *parent != Path::new(""));
         let directory = parent.unwrap_or(Path::new("."));

@@ -109,7 +109,8 @@ impl Drop for PoisonGuard<'_> {
 
 impl Shared {
     /// Writes frozen memtables to the file together with the log position `applied`, and removes them from the view. Returns
-    /// `applied`, which is durable then.
+    /// `applied`, which is durable then. Also tells a running defragmentation which rows have changed, and forgets
+    /// damaged values that no longer exist.
     pub(crate) fn flush(
         &self,
         memtables: &[Arc<Memtable>],
@@ -144,12 +145,13 @@ impl Shared {
         Ok(applied)
     }
 
-    /// Commits a maintenance transaction to the file, and updates the memtables and the cache to match it.
+    /// Commits a maintenance transaction to the file, and updates the memtables and the cache to match it. Also tells a
+    /// running defragmentation which rows have changed, and forgets the damaged values that it has deleted.
     pub(crate) fn maintain(&self, work: &MaintenanceWork) -> Result<(), Error> {
         let mut file = self.writer.lock();
-        let revisions = work.last_revision();
+        let last_written = work.last_revision();
         assert!(
-            revisions.is_none() || self.view.read().pending_main_min() == NOTHING_PENDING,
+            last_written.is_none() || self.view.read().pending_main_min() == NOTHING_PENDING,
             "maintenance writes revisions while others are pending"
         );
         let (guard, snapshot) =
@@ -171,8 +173,8 @@ impl Shared {
                     memtable.overwrite(*table, key, value.as_ref(), sequence);
                 }
             }
-            view.last_revision = view.last_revision.max(revisions);
-            view.flushed_revision = view.flushed_revision.max(revisions);
+            view.last_revision = view.last_revision.max(last_written);
+            view.flushed_revision = view.flushed_revision.max(last_written);
         }
         for revision in work.changed_revisions() {
             file.file.nodes.forget(revision);
@@ -207,7 +209,8 @@ impl Shared {
             if !may_retry || attempts == WRITE_ATTEMPTS_MAX {
                 return Err(error);
             }
-            // The I/O error persists, so it counts as damage. The next attempt then leaves the chunks alone.
+            // A read that fails again counts as damage. Later attempts then change no chunk of large values, so they
+            // need not read a bad page there.
             if attempts > 1 {
                 damage.set_found();
             }

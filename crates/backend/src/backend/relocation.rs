@@ -87,7 +87,8 @@ impl Backend {
 }
 
 impl RelocationJob {
-    /// Begins with the smallest commits, which free the space for larger ones.
+    /// Adapts the job to a full disk: it begins with the smallest commits, which free the space for larger ones, and
+    /// does not stop because the file grows.
     pub(super) fn for_full_disk(self) -> Self {
         Self {
             step_bytes: 1,
@@ -141,7 +142,9 @@ impl RelocationJob {
         })
     }
 
-    /// Links the chunks that the values of the next rows span. After the last row, chooses the chunks to empty.
+    /// Records which chunks are linked by a value of the next rows that spans them, since such chunks can only be
+    /// emptied together. After the last row, chooses the chunks to empty, and restarts the scan for moving their
+    /// values.
     fn link(&mut self, snapshot: &Snapshot, mut usage: ChunkUsage) -> Result<Phase, Error> {
         let has_more = self.scan(snapshot, |place| {
             usage.link(place.chunks);
@@ -158,6 +161,7 @@ impl RelocationJob {
     }
 
     /// Adds the next rows whose values lie in `sparse` chunks to the batch. Commits it if it is full, or if the scan has ended.
+    /// Returns `Done` at the end of the scan, or early if the file is filling its disk.
     fn move_values(
         &mut self,
         snapshot: &Snapshot,
@@ -199,7 +203,8 @@ impl RelocationJob {
         Ok(Phase::Moving { sparse, batch })
     }
 
-    /// Visits the next rows while `visit` returns true, up to the limit of a step. Returns false at the end of the scan.
+    /// Visits the next rows while `visit` returns true, up to the limit of a step. Returns false at the end of the
+    /// scan, which leaves out rows that were flushed after the job began.
     fn scan(
         &mut self,
         snapshot: &Snapshot,

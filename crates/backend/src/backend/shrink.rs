@@ -12,7 +12,8 @@ const ATTEMPTS_MAX: usize = 8;
 
 #[doc(hidden)]
 impl Backend {
-    /// Closes the backend, and shrinks its file in place. Batches that are not flushed are discarded.
+    /// Closes the backend, and shrinks its file in place. Batches that are not flushed are discarded. If the disk is
+    /// too full even for that, punches holes for the free pages and tries again.
     ///
     /// # Errors
     /// [`Error::Locked`] if another handle exists, [`Error::Corrupt`], [`Error::Io`].

@@ -80,6 +80,7 @@ impl Backend {
             return Ok(batch.records);
         }
         let snapshot = self.snapshot();
+        // A memory-only handle reads only what is cached. With known damage, all reads are left to redb below.
         if self.access == FileAccess::Denied {
             batch.read(&snapshot, &CACHED_PASS);
         } else if !has_damage(&snapshot) {
@@ -125,6 +126,7 @@ impl Shared {
             return Ok(Some(record));
         }
         self.read_file(|snapshot| {
+            // The first attempt bypasses redb. In a damaged file, it must not wait for the disk: see `has_damage`.
             let mode = if has_damage(snapshot) {
                 ReadMode::CachedOnly
             } else {
@@ -160,7 +162,7 @@ impl Shared {
 }
 
 impl Batch {
-    /// Takes the records that are not flushed yet.
+    /// Begins a batch with the records that the memtables have. All other revisions are listed in `missing`.
     fn begin(shared: &Shared, revisions: &[Revision], bytes_max: usize) -> Batch {
         let mut batch = Batch {
             records: Vec::with_capacity(revisions.len()),
@@ -179,7 +181,8 @@ impl Batch {
         batch
     }
 
-    /// Reads the missing records that the pass can get, and leaves the others in `missing`. Gives up those beyond the limit.
+    /// Reads the missing records that the pass can get, and leaves the others in `missing`. From the first record that
+    /// exceeds the limit of bytes on, all are dropped from `missing` and stay `None`.
     fn read(&mut self, snapshot: &Snapshot, pass: &Pass) {
         let mut reader = snapshot.records();
         let mut still_missing = Vec::new();
@@ -205,7 +208,8 @@ impl Batch {
     }
 }
 
-/// Returns true if only redb may wait for the disk. It knows the damage, and does not try a bad block again and again.
+/// Returns true if the file is damaged or has unreadable pages. Reads from the disk must then go through redb, whose
+/// path records failures, so that a bad block is not tried again and again.
 fn has_damage(snapshot: &Snapshot) -> bool {
     snapshot.file().pages().damage().is_present()
 }

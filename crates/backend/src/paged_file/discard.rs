@@ -6,7 +6,7 @@ use std::io;
 impl PagedFile {
     /// Turns the pages that are not in use into holes. `is_used` has an entry for each page. No database may be open on the file.
     pub(crate) fn discard(&self, is_used: &[bool]) -> io::Result<()> {
-        // The checksums go first, so that no scrub takes a hole for damage after a crash.
+        // The checksums are cleared durably first. Otherwise, after a crash, a scrub would report the holes as damage.
         for (slot, is_used) in is_used.chunks(GROUP_LEN).enumerate() {
             self.load_group(slot as u64, ReadMode::Wait)?;
             if let Some(Some(group)) = self.groups.write().get_mut(slot) {
@@ -30,7 +30,7 @@ impl PagedFile {
                 page += run.len() as u64;
             }
         }
-        // A file system may hand out the blocks only when their release is durable.
+        // A file system may reuse the freed blocks only after their release is durable.
         self.file.sync_all()
     }
 }

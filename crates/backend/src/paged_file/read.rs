@@ -43,7 +43,7 @@ impl PagedFile {
     }
 
     /// Repeats a read that has ended with an I/O error, and forgets that error unless it comes again. This does not involve redb,
-    /// which would have to be opened again after a failure. Whoever needs the pages next verifies them.
+    /// which would have to be opened again after a failure. The checksums are left to the next real read of the pages.
     pub(crate) fn read_again(&self, extent: Extent) -> io::Result<()> {
         // The file may have become shorter.
         if self.check_range(extent.offset, extent.len).is_ok() {
@@ -116,7 +116,7 @@ impl PagedFile {
         }
     }
 
-    /// Verifies pages of one group, whose checksums are loaded.
+    /// Verifies pages of one group, whose checksums are loaded. A page that was never written must be all zeros.
     fn verify_pages(&self, first: u64, pages: &[u8]) -> io::Result<()> {
         let groups = self.groups.read();
         let slot = to_usize(first / GROUP_PAGES)?;

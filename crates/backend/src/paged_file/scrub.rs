@@ -22,7 +22,8 @@ pub struct ScrubStep {
 }
 
 impl PagedFile {
-    /// Checks the pages from the logical position `from` on. `direct` is this file, opened for direct I/O.
+    /// Checks the next pages from the logical position `from` on, and in the first step also the superblocks. `direct`
+    /// is this file, opened for direct I/O.
     pub(crate) fn scrub_step(&self, direct: &dyn File, from: u64) -> ScrubStep {
         let first_page = from / PAGE_BYTES;
         let page_count = self.len() / PAGE_BYTES;
@@ -74,7 +75,8 @@ impl PagedFile {
         mismatching
     }
 
-    /// Checks a page again while nothing is written, against the checksum in memory.
+    /// Checks a page again while nothing is written. Returns true if its content and its stored checksum both agree
+    /// with the checksum in memory, or if the file no longer has the page.
     fn is_sound_between_writes(&self, direct: &dyn File, page: u64) -> io::Result<bool> {
         let _writer = self.write_lock.lock();
         if page >= self.len() / PAGE_BYTES {

@@ -128,7 +128,8 @@ impl<'txn> ChunkWriter<'txn> {
         Ok(head.record_len())
     }
 
-    /// Writes the last chunk, and deletes the chunks that have no value left.
+    /// Writes the last chunk, subtracts the released bytes from their chunks, and deletes the chunks that have no value
+    /// left.
     pub(super) fn finish(mut self) -> Result<(), redb::Error> {
         if !self.chunk.is_empty() {
             self.write_chunk()?;
@@ -235,6 +236,7 @@ impl<'a> ChunkReader<'a> {
         };
         let damage = self.pages.damage();
         let revision = || Revision::from_table_key(key).unwrap_or_default().0;
+        // A value that is known to be damaged is not read again: each failed read forces the file to be reopened.
         if damage.is_found()
             && let Some(value) = damage.value(revision())
         {

@@ -21,6 +21,7 @@ impl RedbFile {
         options: &Options,
     ) -> Result<(RedbFile, StateRow), Error> {
         let pages = PagedFile::create(disk, path, self.pages().identity())?;
+        // The copy will replace this file, so it takes over its path for error messages, its cache and its thresholds.
         let pages = Arc::new(pages.with_path(self.pages().path()));
         let mut file = RedbFile::with_pages(pages, options)?;
         file.nodes = Arc::clone(&self.nodes);
@@ -50,6 +51,7 @@ impl RedbFile {
             self.append_to_tables(txn, rows, &mut state)?;
             if let Some(applied) = applied {
                 state.applied = applied;
+                // A defragmentation resets the size that quotas use. `write_state` raises it to the size in use.
                 state.high_water_bytes = 0;
                 self.write_applied(txn, &mut state)?;
             }

@@ -19,7 +19,8 @@ impl<'a> FileTxn<'a> {
         Ok(FileTxn { database, part })
     }
 
-    /// Finishes the pages so far. If the write then fails, redb must not commit anything, because that would store this part.
+    /// Commits the changes so far without durability, and begins the next part. If the write then fails, the caller
+    /// must block all further commits, because any of them would make this part durable.
     pub(super) fn end_part(&mut self) -> Result<(), redb::Error> {
         let mut part = self.part.take().expect("a failed write does not continue");
         part.set_durability(Durability::None)?;

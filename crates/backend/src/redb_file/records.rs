@@ -145,17 +145,19 @@ impl<'a> RecordReader<'a> {
         }
     }
 
-    /// Returns the whole record of a head.
+    /// Returns the whole record of a head, with its value read from the chunks. Returns `None` if a part cannot be read
+    /// in this mode.
     fn read_value(&mut self, head: &Head<'_>, mode: ReadMode) -> Option<Bytes> {
         let (before, after) = head.around_value();
         let mut record = Vec::with_capacity(head.record_len().min(RESERVED_BYTES_MAX));
         record.extend_from_slice(before);
-        // If it follows the previous value, the next one probably follows it.
+        // If this value begins in the chunk where the previous one ended, the reads are probably sequential, so the
+        // rest of each chunk is read ahead.
         let reads_ahead = self.last_chunk == Some(head.chunks().start);
         for (number, part) in head.parts() {
             match self.read_part(number, part, reads_ahead, mode) {
                 Some(bytes) => record.extend_from_slice(bytes),
-                // The other parts need their hints, too.
+                // The loop continues, so that the system also prefetches the other parts. The length check below fails.
                 None if mode == ReadMode::Hint => {}
                 None => return None,
             }
@@ -289,7 +291,8 @@ impl Window {
         self.bytes().get(start..start + part.len())
     }
 
-    /// Reads a whole node, verifies it against its link, and caches it.
+    /// Reads a whole node, verifies it against its link, and caches it; of a leaf of chunks, only the keys are cached.
+    /// Returns `None` if the node cannot be read or is damaged.
     fn load_node(&mut self, file: &RedbFile, tree: Tree, link: Link, mode: ReadMode) -> Option<()> {
         let len = link.pages() * PAGE_LEN;
         if len as u64 > file.pages().len() {
@@ -331,7 +334,8 @@ impl Window {
         pages
             .read_pages(offset, &mut self.buffer[..len], mode)
             .ok()?;
-        // The successor of a failed database reuses pages without regard to its readers.
+        // After a failed read, the file is reopened as a new database. That one does not know this reader, and may have
+        // overwritten these pages.
         if file.has_failed() {
             return None;
         }

@@ -26,12 +26,13 @@ impl RedbFile {
             }
             Ok(rows.next().transpose()?.is_some())
         };
-        // Damage in this table loses no row.
+        // Damage in this table loses no row, so it is only reported, and not recorded as a damaged page.
         let read = read().map_err(|error| self.storage.convert_error(error));
         read.inspect_err(|error| self.pages().damage().report_page(error))
     }
 
-    /// Stores existing rows of table `key` again. The state row does not change.
+    /// Stores existing rows of table `key` again, which moves their large values into new chunks. The state row does
+    /// not change.
     pub(crate) fn rewrite(
         &self,
         rows: &[(RevisionKey, Bytes)],

@@ -13,10 +13,12 @@ use std::io;
 use std::sync::Arc;
 
 impl RedbFile {
-    /// Turns all free pages into holes. redb uses holes and written pages alike, so a full disk can stop it despite free pages.
+    /// Turns all free pages into holes, which returns their space to the file system. redb may write to a hole although
+    /// it has free pages with allocated space, so without this a full disk can stop it.
     pub(crate) fn discard_free_pages(pages: PagedFile, options: &Options) -> Result<(), Error> {
         let (file, state) = RedbFile::open_and_read_all(pages, options)?;
-        // Closing would commit, into pages that are free now.
+        // Closing the database would commit, and use pages that count as free here. So its storage rejects all I/O
+        // first.
         state.lock().is_closed = true;
         let pages = file.close();
         let is_used = std::mem::take(&mut state.lock().is_used);
@@ -25,7 +27,8 @@ impl RedbFile {
             .map_err(|source| io_error(pages.path(), source))
     }
 
-    /// Opens a file, and reads each page that the last commit has, for its data or for redb itself.
+    /// Opens a file, and reads each page that the last commit has, for its data or for redb itself. In the returned
+    /// state, `is_used` marks these pages.
     fn open_and_read_all(
         pages: PagedFile,
         options: &Options,
@@ -47,13 +50,14 @@ impl RedbFile {
         Ok((file, state))
     }
 
-    /// Shrinks a file. Fails before it moves a page if one is damaged, since the map could not be rebuilt then.
+    /// Shrinks a file by moving its pages to the front. All pages are read first: if one is damaged, nothing is moved,
+    /// since redb could not rebuild its map of free pages after a crash.
     pub(crate) fn shrink(pages: PagedFile, options: &Options) -> Result<(), Error> {
         let (mut file, _) = RedbFile::open_and_read_all(pages, options)?;
         file.database
             .compact()
             .map_err(|error| file.storage.convert_error(error))?;
-        // This stores the map again.
+        // An empty commit stores the map of free pages again, so that the next opening need not rebuild it.
         file.write(|_| Ok(()))
     }
 }

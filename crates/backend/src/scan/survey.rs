@@ -52,6 +52,7 @@ impl Survey {
         let mut survey = Survey::default();
         survey.add_tree(scanner, scanner.root(CHUNKS_TABLE), None);
         let has_damaged_chunks = !survey.nodes.is_empty();
+        // `add_tree` returns the roots that a directory lists. Those of the first one are already in `scanner.roots`.
         survey.add_tree(scanner, scanner.trees.commit.tables, None);
         let system_roots = survey.add_tree(scanner, scanner.trees.commit.system_tables, None);
         for root in system_roots {
@@ -94,6 +95,7 @@ impl Survey {
             };
             findings.push(Finding {
                 error,
+                // Only damage in one of etcd's tables keeps a member from starting. Other trees have no `table`.
                 is_fatal: node.table.is_some(),
                 keys: node.keys.clone(),
             });
@@ -113,7 +115,8 @@ impl Survey {
         findings
     }
 
-    /// Records the damaged nodes of a tree, which has the rows of `table`. Returns the roots that it links to, if it is a directory.
+    /// Records the damaged nodes of a tree, and whether rows are lost. `table` is `None` unless the tree holds one of
+    /// etcd's tables. If the tree is a directory of tables, returns their roots.
     fn add_tree(
         &mut self,
         scanner: &mut Scanner,
@@ -152,8 +155,10 @@ impl Survey {
         roots
     }
 
-    /// Records the values that lie in damaged chunks.
+    /// Reads all large values, and records those that lie in damaged chunks, and whether any is lost.
     fn add_values(&mut self, scanner: &mut Scanner) {
+        // A page checksum cannot show which commit a page belongs to. So the intact pages of a damaged chunk are
+        // trusted only if nothing suggests that the file mixes commits.
         if !self.may_mix_commits {
             let live_bytes = scanner.root(LIVE_BYTES_TABLE);
             scanner

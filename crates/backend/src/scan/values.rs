@@ -38,6 +38,8 @@ impl ValueReader {
         let mut walk = Walk::new(live_bytes);
         while let Some(leaf) = trees.next_leaf(&mut walk) {
             let Ok(node) = leaf.node() else {
+                // With an incomplete list, `intact_part` could mistake a leaf of several chunks for one of a single
+                // chunk.
                 return self.numbers.clear();
             };
             self.numbers

@@ -64,7 +64,8 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// Adds a record.
+    /// Adds a record after the previous one, and chains it to that one's checksum. `last_of_batch` marks the end of a
+    /// batch; recovery discards the records of a batch that lacks this mark.
     pub(crate) fn add(&mut self, item: Item<'a>, last_of_batch: bool) {
         let vote;
         let (record_type, term, index, kind, payload): (_, _, _, _, &[u8]) = match item {
@@ -86,6 +87,7 @@ impl<'a> Encoder<'a> {
         };
         let start = next_header_offset(self.position);
         fill_zeros(self.scratch, start - self.position);
+        // The checksum is left 0 here: `encode` computes it, and returns it for the next record's `previous_crc`.
         let header = RecordHeader {
             crc: 0,
             previous_crc: self.chain,

@@ -57,8 +57,9 @@ impl LogExtent {
         self.mark
     }
 
-    /// Returns the index up to which entries may be removed from the disk. An entry that a mark has contradicted stays, because a
-    /// reader would otherwise take the discarded entries after it for valid.
+    /// Returns the index up to which entries may be removed from the disk, normally that of the snapshot mark. If a
+    /// mark has discarded entries, the entry whose term it contradicts must stay: without it, recovery would not see
+    /// the conflict, and would take the discarded entries after it for valid.
     pub(crate) fn releasable(&self) -> u64 {
         self.discarded
             .map_or(self.mark.index, |(contradicted, _)| contradicted - 1)
@@ -91,7 +92,7 @@ impl LogExtent {
                 found: index,
             });
         }
-        // Entries before `first` can only come from released segments.
+        // An entry before `first` overwrites one from a released segment, which this extent has never seen.
         self.first = self.first.min(index);
         let kept = index - self.first;
         while self.runs.last().is_some_and(|run| run.index >= index) {
@@ -114,6 +115,8 @@ impl LogExtent {
                 found: mark.index,
             });
         }
+        // For a mark before the first entry, there is no term to compare. It matches if the log continues right after
+        // it, or if its index is unchanged.
         let matches_log = if mark.index < self.first {
             mark.index + 1 == self.first || mark.index == self.mark.index
         } else {
@@ -121,6 +124,7 @@ impl LogExtent {
         };
         let is_before_gap = mark.index < self.first && !matches_log;
         self.mark = mark;
+        // Once a mark covers all discarded entries, they can no longer be taken for valid.
         if self.discarded.is_some_and(|(_, last)| last <= mark.index) {
             self.discarded = None;
         }
@@ -136,7 +140,8 @@ impl LogExtent {
         Ok(Truncation::DropFront(self.drop_up_to_mark()))
     }
 
-    /// Discards all entries, and records in `discarded` if some of them are after the mark.
+    /// Discards all entries, because the log conflicts with the mark or ends before it. If some of them are after the
+    /// mark, records them in `discarded`, which limits `releasable`.
     fn restart_after_mark(&mut self) {
         let mark = self.mark;
         let last = self.next - 1;

@@ -88,6 +88,7 @@ impl LogReader {
             .locate(first, committed)
             .and_then(|()| self.read_run(last, bytes_max));
         result.map_err(|error| {
+            // The located entries may be out of date, so the next call searches again.
             self.runs.clear();
             if self.is_released(&error) {
                 missing(&self.dir, first, committed.index)
@@ -97,7 +98,8 @@ impl LogReader {
         })
     }
 
-    /// Checks the records of the closed segments, and those of the open one up to the entry `synced`, and returns the damage. Calls
+    /// Checks the records of the closed segments, and those of the open one up to the entry `synced`, which must be
+    /// durable. Returns the first error of each segment, except of those that the writer has released meanwhile. Calls
     /// `pause` with the size of each payload, and skips the rest of the segment if it returns false.
     ///
     /// # Errors
@@ -132,7 +134,8 @@ impl LogReader {
     ) -> Result<(), Error> {
         let mut segment = SegmentFile::open(&*self.disk, path)?;
         let mut position = segment.start();
-        // Beyond the entry `synced`, or the mark that has replaced it, the writer may be at work.
+        // The open segment is checked only up to the entry `synced`, or a snapshot mark that covers it. Later records
+        // may still be in the middle of a write.
         let is_open = next_path.is_none();
         if is_open && segment.next_index() > synced {
             return Ok(());
@@ -147,6 +150,8 @@ impl LogReader {
             }
             position = position.after(&header);
         }
+        // No intact record follows. The open segment has ended before `synced`, and a closed one must end exactly where
+        // the header of the next one says.
         let Some(next_path) = next_path else {
             let what = "WAL ends before a committed entry";
             return Err(position.corrupt(path, synced, what, synced, 0));
@@ -155,7 +160,8 @@ impl LogReader {
         next.check_follows(path, position, next.next_index())
     }
 
-    /// Finds the entries from `first` on, unless the known runs begin there.
+    /// Sets `runs` to the locations of the entries from `first` to `committed`, unless it already begins at `first`.
+    /// Scans the record headers to the end of the log, because a later record may overwrite an entry.
     fn locate(&mut self, first: u64, committed: LastCommitted) -> Result<(), Error> {
         if self.runs.front().is_some_and(|run| run.first == first) {
             return Ok(());
@@ -204,7 +210,8 @@ impl LogReader {
         Ok(segments)
     }
 
-    /// Reads entries of the first run, up to `last` and about `bytes_max`.
+    /// Reads entries of the first run, up to index `last` and about `bytes_max`, but at least one. Removes them from
+    /// `runs`, and notes in `read_until` where the next search may resume.
     fn read_run(&mut self, last: u64, bytes_max: usize) -> Result<Vec<Entry>, Error> {
         let mut entries = Vec::new();
         let Some(run) = self.runs.front_mut() else {
@@ -223,7 +230,7 @@ impl LogReader {
         Ok(entries)
     }
 
-    /// Returns true if the error concerns a segment that the writer has released.
+    /// Returns true if the error concerns a segment that the writer has released, so that its file no longer exists.
     fn is_released(&self, error: &Error) -> bool {
         let path = match error {
             Error::Io { path, .. } | Error::NotALog { path } => path,
@@ -250,7 +257,8 @@ impl Search<'_> {
         self.runs.back().map_or(self.first, |run| run.last + 1)
     }
 
-    /// Takes in the records of a segment from `position` on. Returns the position after the last valid one.
+    /// Adds the entries of a segment from `position` on to `runs`, and checks its snapshot marks. Records beyond the
+    /// committed index are skipped. Returns the position after the last valid record.
     fn scan(
         &mut self,
         segment: &mut SegmentFile,
@@ -268,7 +276,8 @@ impl Search<'_> {
         Ok(position)
     }
 
-    /// Adds an entry, which replaces the one at the same index and all later ones.
+    /// Adds an entry, which replaces the one at the same index and all later ones. It extends the last run if it can.
+    /// An entry before `first`, or after a gap, only replaces others, and is not added itself.
     fn add_entry(&mut self, path: &Path, position: Position, header: &RecordHeader) {
         let index = header.index;
         let term = header.term;
@@ -296,7 +305,8 @@ impl Search<'_> {
         }
     }
 
-    /// Fails if a snapshot mark is not that of an entry in the log. The entries before it may never have been committed.
+    /// Fails if a snapshot mark at or after `first` matches no entry that was found. Such a snapshot came from the
+    /// leader and has replaced the log, so the entries before it may never have been committed.
     fn check_mark(&self, mark: &RecordHeader) -> Result<(), Error> {
         if mark.index < self.first || self.has(mark.index, mark.term) {
             return Ok(());
@@ -309,7 +319,8 @@ impl Search<'_> {
         self.runs.iter().any(has_entry)
     }
 
-    /// Returns the runs, if they lead up to the committed entry. `end` is the end of the last segment.
+    /// Returns the runs, if they lead up to the committed entry. Otherwise fails with `Corrupt` if some entries were
+    /// found, and with `MissingEntries` if none were. `end` is the path and the end of the last segment, for the error.
     fn finish(self, end: Option<(PathBuf, Position)>) -> Result<VecDeque<Run>, Error> {
         let LastCommitted { index, term } = self.committed;
         if self.has(index, term) {

@@ -228,7 +228,8 @@ pub(crate) struct Damage {
     pub(crate) index: Option<u64>,
 }
 
-/// Reads the record at `offset`, which must follow a record with the checksum `chain`.
+/// Reads the record at `offset`, which must follow a record with the checksum `chain`. `seed` is the initial value of
+/// the segment's header checksums. If there is no valid record, the result says what is there instead.
 ///
 /// Bytes after the end of the slice count as zeros: a truncated file means the same as a file with lost last sectors.
 pub(crate) fn read(bytes: &[u8], offset: u64, seed: u32, chain: u32) -> ParsedRecord {
@@ -278,7 +279,9 @@ fn classify_bad_header(
     })
 }
 
-/// Checks the payload after the intact header at `offset`. Returns the record, or whether it is torn or damaged.
+/// Checks the payload after the intact header at `offset`, and returns the record if its checksum matches. Otherwise
+/// the record is torn if it lacks its end mark, or has more sectors of zeros than its header counts, and damaged if
+/// not.
 fn read_payload(bytes: &[u8], offset: u64, header: RecordHeader) -> ParsedRecord {
     let start = offset + HEADER_BYTES;
     let stop = start + u64::from(header.payload_len);

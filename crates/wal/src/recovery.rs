@@ -110,7 +110,8 @@ struct ScanResult {
     max_index: u64,
 }
 
-/// Reads a log, repairs its end and makes everything that it returns durable.
+/// Reads a log, repairs its end and makes everything that it returns durable. Locks the last segment, and removes
+/// temporary files. If `expected` is set, the log must belong to that member.
 pub(crate) fn open(
     disk: &dyn Disk,
     dir: &Path,
@@ -153,6 +154,7 @@ pub(crate) fn open(
         Some(block_start) => block_start.max(active_scan.end),
         None => file_len(active.bytes.len()),
     };
+    // Nothing on disk has been changed up to here, so a log that fails a check stays as it was.
     recovered.torn_tail = repair(disk, dir, &*file, active, *active_scan)?;
     listing.remove_temporary(disk)?;
     Ok(Opened {
@@ -269,6 +271,7 @@ fn map_segments(
         let mut unreadable = Vec::new();
         let bytes = match file.map() {
             Ok(bytes) => bytes,
+            // A copy would need even more memory.
             Err(error) if error.kind() == io::ErrorKind::OutOfMemory => {
                 return Err(io_context("map", &path)(error));
             }
@@ -401,8 +404,9 @@ impl<'a> Reader<'a> {
         Ok(end)
     }
 
-    /// Parses the next record. Fails if an unreadable block may hide it, or a part of it. Only an intact record, or readable zeros in
-    /// place of a header, prove that none does.
+    /// Parses the next record. Unreadable blocks read as zeros, so they could look like the end of the log or a torn
+    /// write. If one follows, this fails unless it finds an intact record, or zeros in place of a header that is itself
+    /// readable.
     fn peek(&self, scanner: &SegmentScanner<'_>) -> Result<ParsedRecord, Error> {
         let parsed = scanner.peek();
         let Some(block_start) = scanner.segment.next_unreadable(scanner.position) else {
@@ -420,6 +424,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Adds a record of segment `number` to the scanner's open batch, and applies the batch if this is its last record.
+    /// So a batch that a crash has cut short has no effect.
     fn add_record(
         &mut self,
         number: usize,
@@ -471,6 +476,7 @@ impl<'a> Reader<'a> {
             }),
             RecordType::Entry => self.extent.push(header.index, header.term),
         };
+        // `extent` has decided which of the entries so far the record replaces or covers. `entries` must follow it.
         match effect.map_err(|error| (error.what, error.bound, error.found))? {
             Truncation::KeepFront(count) => self.entries.truncate(memory_len(count)),
             Truncation::DropFront(count) => {
@@ -620,7 +626,7 @@ impl<'a> SegmentScanner<'a> {
     }
 }
 
-/// Syncs a segment that was durable when it was closed. The file may be a copy that is not.
+/// Syncs a closed segment. It was durable when it was closed, but the file may be a copy of it that was never synced.
 fn sync_closed_segment(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
     let file = disk.open(path, OpenMode::Read);
     let file = file.map_err(io_context("open", path))?;

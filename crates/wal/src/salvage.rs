@@ -1,5 +1,7 @@
 //! Reads what a damaged log still proves, and changes nothing.
 //!
+//! A *hole* is a part of the log that cannot be read, and that may have held any records.
+//!
 //! | found | action |
 //! |---|---|
 //! | one flipped bit in a header, or in a payload of up to [`CORRECTABLE_BYTES_MAX`] | it is flipped back |
@@ -60,7 +62,7 @@ impl SalvagedLog {
         for (number, (sequence, path)) in segments.iter().enumerate() {
             let is_last = number + 1 == segments.len();
             let mut file = Blocks::read(disk, path)?;
-            // Unreadable blocks get other bytes than zeros, which would look like the end of the log.
+            // Unreadable blocks are filled with 0xff, because zeros would look like the end of the log.
             fill(&mut file.bytes, file.unreadable.iter(), u8::MAX);
             end = log.read_segment(&mut file, *sequence, end, is_last);
         }
@@ -86,7 +88,9 @@ impl SalvagedLog {
         later.get(..consecutive_count).unwrap_or_default()
     }
 
-    /// Reads a segment that should follow one with the end `previous`. Returns its own end, if that is known.
+    /// Reads the segment with number `sequence`. `previous` is the end of the segment before it; unless the header
+    /// confirms that, there is a hole between them. Returns its own end, if that is known. The records are read even if
+    /// the header is damaged, provided that the owner of the log is known.
     fn read_segment(
         &mut self,
         file: &mut Blocks,
@@ -127,8 +131,9 @@ impl SalvagedLog {
         (header.identity == owner).then_some((header, crc))
     }
 
-    /// Reads the records of a segment, and continues after holes. Returns the end of the segment, if that is known. `chain` is the
-    /// checksum that the next record must refer to, if that is known.
+    /// Reads the records of a segment, corrects flipped bits, and continues after holes. Returns the end of the
+    /// segment, if that is known. `chain` is the checksum that the next record must refer to, if that is known.
+    /// `is_last` is true for the last segment of the log, the only one that may end with a torn write.
     fn read_records(
         &mut self,
         file: &mut Blocks,
@@ -148,7 +153,8 @@ impl SalvagedLog {
                 self.add_hole();
                 return None;
             }
-            // The chain is checked above, so the record gets its own value for it.
+            // The chain was checked above, as far as it is known. Passing the header's own value disables that check
+            // here.
             let previous_crc = header.map_or(0, |header| header.previous_crc);
             let parsed = record::read(bytes, at, seed, previous_crc);
             let may_end = matches!(parsed, ParsedRecord::Empty) && !unreadable.is_empty();
@@ -161,12 +167,14 @@ impl SalvagedLog {
             }
             if matches!(parsed, ParsedRecord::Empty | ParsedRecord::Torn) {
                 let used = bytes.get(..used_len(bytes)).unwrap_or_default();
-                // A closed segment was durable as a whole, so any later record is a proof.
+                // The segment ends here unless a later record proves that these bytes were once durable. A closed
+                // segment was durable as a whole, so there any later record is such a proof.
                 let durable = if is_last { end } else { 0 };
                 let is_segment_end =
                     record::find_durability_proof(used, at, seed, durable).is_none();
                 if is_segment_end {
                     let tail = used.get(memory_len(at)..).unwrap_or_default();
+                    // Remains of a torn write cannot be told from a damaged record that was acknowledged.
                     if is_last && has_remains(tail) {
                         self.add_hole();
                     }
@@ -191,7 +199,8 @@ impl SalvagedLog {
         }
     }
 
-    /// Applies a record, whose payload may be lost.
+    /// Applies a record. `payload` is `None` if it is damaged: an entry is then left out but still replaces later ones,
+    /// and a hard state loses its vote.
     fn add_record(&mut self, header: &RecordHeader, payload: Option<&[u8]>) {
         let term = header.term;
         let index = header.index;
@@ -219,8 +228,10 @@ impl SalvagedLog {
         }
     }
 
-    /// Removes the entries from `index` on, which a leader of `term` replaces. If a hole precedes them and the last entry has another
-    /// term, also removes the entries that were not committed before the hole, since that leader may have replaced them in it.
+    /// Prepares for an entry at `index` from a leader of `term`: removes the entries from `index` on, which it
+    /// replaces, and ends the current hole. If there is a hole and the last entry has another term, also removes the
+    /// entries that were not committed before the hole, since that leader may have overwritten them with records in the
+    /// hole.
     fn continue_at(&mut self, index: u64, term: u64) {
         self.last_index = index.saturating_sub(1);
         self.truncate(self.last_index);
@@ -232,7 +243,8 @@ impl SalvagedLog {
         }
     }
 
-    /// Applies a snapshot mark, unless it is not newer than the current one.
+    /// Applies a snapshot mark, unless it is not newer than the current one. A mark that conflicts with the log or lies
+    /// beyond its end is that of a snapshot from the leader, and removes the uncommitted entries.
     fn add_mark(&mut self, mark: SnapshotMark) {
         if mark.index <= self.snapshot.index {
             return;

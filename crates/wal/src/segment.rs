@@ -201,7 +201,8 @@ impl PrepareJob {
     }
 
     /// Opens the file at the first call, writes the next part of the zeros at each further one, and syncs at the last. Returns
-    /// the file when it is complete and durable.
+    /// the file when it is complete and durable. A job that only reserves skips the zeros. The buffer of zeros is a
+    /// little larger than a part, so that an aligned slice of it can be passed to direct I/O.
     fn fill_more(&mut self) -> Result<Option<Box<dyn File>>, Error> {
         let Some((file, position)) = self.begun.take() else {
             let filled = if self.only_reserves { self.len } else { 0 };
@@ -230,8 +231,9 @@ impl PrepareJob {
     fn begin(&self) -> Result<Box<dyn File>, Error> {
         let opened = self.disk.open_direct(&self.path, OpenMode::CreateOrOpen);
         let file = opened.map_err(io_context("create", &self.path))?;
-        // Zeros overwrite existing blocks in place. Freeing them first could stall all writes to the device if the file system
-        // reports freed blocks to it. Large appends free as many blocks with each release anyway.
+        // A reused file keeps its blocks, which the zeros overwrite in place: freeing them could stall all writes to
+        // the device if the file system discards freed blocks. A job that writes no zeros must empty the file instead,
+        // so that it reads as zeros. With such large appends, each release of segments frees as many blocks anyway.
         let kept_len = if self.only_reserves { 0 } else { self.len };
         if file.len().map_err(io_context("size", &self.path))? > kept_len {
             file.set_len(kept_len)

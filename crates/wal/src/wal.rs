@@ -281,8 +281,8 @@ impl Wal {
         self.release_to_with(index, &mut |_, _| {})
     }
 
-    /// Does the same, and calls `before_removal` with each file that it removes. If that keeps the file open, the system does not
-    /// free its blocks yet, which can take as long as a hundred appends.
+    /// Does the same as `release_to`, and calls `before_removal` with each file that it removes. If the callback keeps
+    /// the file open, the system does not free its blocks yet, which can take as long as a hundred appends.
     ///
     /// # Errors
     /// Same as [`Wal::release_to`].
@@ -369,7 +369,9 @@ impl Wal {
         wanted.min(share.max(TIGHT_SEGMENT_BYTES))
     }
 
-    /// Switches to a new segment if the active one has less than `len_max` free bytes.
+    /// Switches to a new segment if the active one has less than `len_max` free bytes. Uses the preallocated segment if
+    /// it is large enough, and otherwise creates one now. A failure to sync the old segment or to name the new one
+    /// poisons the log.
     fn make_room(&mut self, len_max: u64) -> Result<(), Error> {
         let active = &self.active;
         if active.position.saturating_add(len_max) <= active.capacity {
@@ -407,6 +409,7 @@ impl Wal {
         // the last one.
         self.poisoned = result.is_err();
         let old = std::mem::replace(&mut self.active, result?);
+        // The new active segment may get a preallocation job of its own.
         self.is_job_pending = false;
         self.closed.push_back(ClosedSegment {
             path: old.path,
@@ -442,6 +445,7 @@ impl Wal {
         active.appended_bytes += position - active.position;
         active.position = position;
         active.chain = chain;
+        // The buffer of an unusually large append is freed.
         if self.scratch.capacity() > SCRATCH_BYTES_KEPT {
             self.scratch = Vec::new();
         }

@@ -108,7 +108,8 @@ impl SegmentFile {
         }
     }
 
-    /// Fails unless the previous segment, at `path`, has `end` as its end. `index` is the entry that is expected next.
+    /// Fails unless this segment's header says that the previous segment, at `path`, ends at `end`. `index`, the entry
+    /// that is expected next, is only used in the error.
     pub(super) fn check_follows(
         &self,
         path: &Path,
@@ -132,7 +133,8 @@ impl SegmentFile {
         Ok(header.filter(|header| header.previous_crc == position.chain))
     }
 
-    /// Reads the next entry after `position`, which must be the one at `index`, and moves `position` past it.
+    /// Reads the next entry after `position`, which must be the one at `index`, and moves `position` past it. Hard
+    /// states and snapshot marks before it are skipped.
     pub(super) fn read_entry(
         &mut self,
         position: &mut Position,

@@ -47,7 +47,9 @@ impl Wal {
 }
 
 impl<'a> Plan<'a> {
-    /// Checks a batch against the planned state and adds its records. Skips a mark or hard state that has not changed.
+    /// Checks a batch against the planned state and adds its records: snapshot mark, entries, hard state. Skips a mark
+    /// or hard state that has not changed. Flags the last record as the end of the batch, and updates the plan's size
+    /// and whether it must be synced.
     fn add(&mut self, batch: &'a Batch) -> Result<(), Error> {
         let start = self.items.len();
         self.must_sync |= batch.must_sync || batch.snapshot.is_some();

@@ -28,6 +28,7 @@ impl Wal {
     /// Does `take_prepare_job` for a segment of at most `segment_bytes`.
     fn take_prepare_job_within(&mut self, segment_bytes: u64) -> Option<PrepareJob> {
         let is_early = self.active.position < self.active.capacity / PREPARE_AT_PART;
+        // An earlier job counts as running while it, or the segment that it has prepared, holds `liveness`.
         let is_running = self
             .job
             .as_ref()

@@ -116,7 +116,8 @@ pub(crate) fn encode(identity: Identity, snapshot: &Snapshot) -> Vec<u8> {
     bytes
 }
 
-/// Decodes a snapshot file.
+/// Decodes a snapshot file. The checksum is verified before the version, so that a damaged version field does not look
+/// like a newer format.
 pub(crate) fn decode(bytes: &Bytes) -> Decoded {
     let len = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
     if has_etcd_format(bytes) {

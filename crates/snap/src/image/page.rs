@@ -126,6 +126,7 @@ impl Meta {
         out.extend(sum.to_le_bytes());
     }
 
+    /// Decodes the beginning of a meta page. Too few bytes count as `Foreign`.
     pub(super) fn decode(bytes: &[u8]) -> ParsedMeta {
         let Some(meta) = bytes.get(HEADER_BYTES..META_BYTES) else {
             return ParsedMeta::Foreign;

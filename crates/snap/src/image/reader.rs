@@ -60,7 +60,8 @@ pub enum HashStatus {
 }
 
 impl ImageReader {
-    /// Opens an image, with or without a hash at its end.
+    /// Opens an image, with or without a hash at its end, and reads its list of buckets. It checks neither the hash nor
+    /// the rows of the buckets.
     ///
     /// # Errors
     /// [`Error::NotAnImage`], [`Error::NewerImage`], [`Error::ImageDamaged`], [`Error::Io`].
@@ -123,7 +124,8 @@ impl ImageReader {
     pub fn check(&self) -> Result<(), Error> {
         let mut pages = PageSet::new(self.source.meta.pages);
         let root = Root::Page(self.source.meta.root);
-        for row in Rows::new(&self.source, root, true, Some(&mut pages)) {
+        let rows_are_buckets = true;
+        for row in Rows::new(&self.source, root, rows_are_buckets, Some(&mut pages)) {
             row?;
         }
         for bucket in &self.buckets {
@@ -168,7 +170,8 @@ impl std::fmt::Debug for ImageReader {
 }
 
 impl Bucket {
-    /// Decodes a row of the root bucket.
+    /// Decodes a row of the root bucket: the number of the bucket's root page, its sequence, and for page 0 an inline
+    /// leaf.
     fn decode(source: &Source, name: Bytes, row: &Bytes) -> Result<Bucket, Error> {
         let has_valid_len = (BUCKET_BYTES..=BUCKET_ROW_BYTES_MAX).contains(&row.len());
         let Some(page) = u64_at(row, 0).filter(|_| has_valid_len) else {

@@ -109,7 +109,8 @@ impl<'a> Rows<'a> {
         }
     }
 
-    /// Returns the next key and value, or `None` after the last row.
+    /// Walks the tree depth first to the next row, and checks its order and its type. Returns its key and value, or
+    /// `None` after the last row.
     fn advance(&mut self) -> Result<Option<(Bytes, Bytes)>, Error> {
         if let Some(root) = self.root.take() {
             let page = match root {

@@ -279,8 +279,9 @@ impl Tree {
         }
     }
 
-    /// Appends a row to the last leaf, after writing that leaf out if it is full. `value_bytes` is the value's length,
-    /// also when the image is only measured and `value` is empty.
+    /// Appends a row to the last leaf, after writing that leaf out if it is full. `flags` is `BUCKET_FLAG` for a row
+    /// that is a bucket, and otherwise 0. `value_bytes` is the value's length, also when the image is only measured and
+    /// `value` is empty.
     fn push<W: Write>(
         &mut self,
         pages: &mut PageWriter<W>,
@@ -304,8 +305,9 @@ impl Tree {
         Ok(())
     }
 
-    /// Adds a written page to its parent branch. A full branch is written first, but its last child moves to the next branch, so
-    /// that this one also gets the minimum number of children.
+    /// Adds a written page, whose first key is `key`, to its parent branch at `level`; the leaves are level 0. A full
+    /// branch is written first and added to its own parent. Its last child moves to the new branch, which thus has the
+    /// minimum number of children even if no further page follows.
     fn push_child<W: Write>(
         &mut self,
         pages: &mut PageWriter<W>,
@@ -436,6 +438,7 @@ impl Node {
         header.encode(out);
         let mut earlier_data_bytes = 0;
         for (position, element) in self.elements.iter().enumerate() {
+            // An element stores the distance to its key: past the remaining elements, and the data of the earlier ones.
             let distance = (self.elements.len() - position) * ELEMENT_BYTES + earlier_data_bytes;
             match kind {
                 PageKind::Leaf => {

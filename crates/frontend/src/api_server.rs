@@ -358,7 +358,8 @@ async fn drain(thread: &Rc<ThreadState>, shutdown: Shutdown) {
 }
 
 /// Performs the TLS handshake of a connection if it has one, detects its protocol, and serves it if `traffic` allows that
-/// protocol. Until the protocol is known, the connection may be closed to make room for another.
+/// protocol. Until the protocol is known, the connection closes when the server stops, or when `evicted` is notified to
+/// make room for another connection.
 ///
 /// # Cancel safety
 ///
@@ -385,6 +386,7 @@ async fn serve_connection<S: Service>(
         () = evicted.notified() => return log_close("evicted before its first request to admit another connection"),
         _ = stop.wait_for(|stop| *stop) => return,
     };
+    // Dropping this takes the connection off the list of those that may be evicted.
     drop(evicted);
     let (io, (protocol, first_bytes)) = match detected {
         Ok(Some(detected)) => detected,
@@ -460,6 +462,7 @@ async fn accept(
                     None,
                     "accept failed; the process may have too many open files",
                 );
+                // Closing a connection that has not shown its protocol yet frees a file descriptor.
                 pending_handshakes.close_oldest();
                 tokio::time::sleep(pause).await;
                 pause = (pause * 2).min(ACCEPT_PAUSE_MAX);

@@ -118,8 +118,11 @@ impl<S: Service> ClientHttp<S> {
         &self.gateway
     }
 
-    /// Checks the host of a request, and passes it to a route, the JSON gateway or the service. Answers `OPTIONS` and
-    /// redirects itself, and adds the CORS header fields.
+    /// Checks the host of a request, and passes it to one of the service's own routes, to the JSON gateway, or else to
+    /// `Service::http`. Answers `OPTIONS` and redirects itself, and adds the CORS header fields.
+    ///
+    /// Rejects a gateway request without credentials from a client that expects its certificate to identify it, because
+    /// the gateway ignores certificates.
     ///
     /// Source: etcd v3.7.1 server/embed/serve.go `accessController.ServeHTTP`.
     pub(crate) async fn respond(
@@ -136,6 +139,7 @@ impl<S: Service> ClientHttp<S> {
             );
             return http1::respond(unknown_host(host), false);
         }
+        // The connection keeps the user agent of its first request. This call object serves only to record it there.
         let user_agent = || head.headers.get(USER_AGENT).map(HeaderValue::as_bytes);
         client
             .new_call(Metadata::default())
@@ -199,8 +203,8 @@ impl<S: Service> ClientHttp<S> {
 
     /// Returns the redirect from `/v3` to `/v3/`, or from a path with redundant segments; `None` for other paths.
     fn redirect(&self, request: &HttpRequest) -> Option<HttpResponse> {
-        let is_gateway = gateway::PREFIX.strip_suffix('/') == Some(&*request.path);
-        if self.options.has_gateway && is_gateway {
+        let is_prefix_without_slash = gateway::PREFIX.strip_suffix('/') == Some(&*request.path);
+        if self.options.has_gateway && is_prefix_without_slash {
             return Some(redirect_to(request, gateway::PREFIX));
         }
         redirect(request)
@@ -226,7 +230,8 @@ impl<S: Service> ClientHttp<S> {
     }
 }
 
-/// Returns a request in the form in which a route gets it.
+/// Returns a request in the form in which a route gets it. Unlike a call through the gateway, its call carries the
+/// client's certificate.
 fn route_request<'a>(
     head: &'a Parts,
     body: RequestBody,

@@ -18,7 +18,8 @@ const STRING_LIST_FACTOR: usize = size_of::<String>();
 /// Memory of a request until its response, as a multiple of its decoded form. A put also has its row, its event and its result.
 const WORK_FACTOR: usize = 4;
 
-/// Passes a unary request to the service, as soon as there is memory for its decoded form.
+/// Passes a unary request to the service. If its decoded form may exceed `FREE_BYTES`, the call first waits for that
+/// memory from `quota`, and holds it until the response is ready.
 pub(crate) fn call<S: Service>(
     service: &Rc<S>,
     quota: &Rc<RequestQuota>,

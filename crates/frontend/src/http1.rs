@@ -85,9 +85,12 @@ pub(crate) async fn serve_client<S, T>(
     let client = ClientConnection::new(&io, client, &thread);
     let now_ms = thread.now_ms.get();
     let log = thread.client_log(client.info().remote);
+    // Registering lets the thread's tick check this connection. `too_slow` becomes ready when the thread closes it.
     let (state, too_slow) =
         ConnectionState::for_http1(client.unsent().clone(), log.clone(), now_ms);
     thread.register(&state);
+    // A response that accepts a websocket leaves its call here. The call is served after hyper has released the
+    // connection.
     let websocket = Cell::new(None);
     let answer = async |request: hyper::Request<RequestBody>| {
         let fields = request.headers().iter();
@@ -170,6 +173,7 @@ where
                 return None;
             }
         };
+        // Without an event to wait for, hyper has finished with the connection, possibly because of an upgrade.
         let Some(wait) = wait else {
             return Some(read_ahead);
         };
@@ -209,8 +213,11 @@ fn log_error(log: &ClientLog, error: &hyper::Error) {
     }
 }
 
-/// Lets hyper serve a connection until it ends, or only waits for the next request or chunk. Returns the bytes that hyper has
-/// read ahead, and the awaited event unless hyper has finished.
+/// Lets hyper serve a connection until hyper has finished with it, or until the connection is merely waiting for the
+/// next request or response chunk. Returns the bytes that hyper has read ahead, and in the second case the awaited
+/// event.
+///
+/// Requests with a missing or repeated `Host` field are rejected without calling `answer`.
 async fn run_hyper<T, F>(
     io: SharedIo<T>,
     answer: &impl Fn(hyper::Request<RequestBody>) -> F,

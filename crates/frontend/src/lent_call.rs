@@ -24,8 +24,10 @@ thread_local! {
 }
 
 impl Call {
-    /// Returns the call for which [`Service::unary`] or [`Service::stream`] was called with `metadata`. Only the first result has
-    /// the certificate and the trace context, and only until the method that the API server has called returns.
+    /// Rebuilds the call for which [`Service::unary`] or [`Service::stream`] is running, from the part that is lent to
+    /// the thread and from `metadata`. Returns a call of the server itself if nothing is lent.
+    ///
+    /// Only the first result has the certificate and the trace context, and only before that method returns.
     #[doc(hidden)]
     pub fn resume(metadata: Metadata) -> Self {
         let lent = LENT.with_borrow_mut(|lent| {
@@ -47,7 +49,8 @@ impl TraceHeaders {
     }
 }
 
-/// Passes a call to [`Service::unary`].
+/// Passes a call to [`Service::unary`], and lends it to the thread meanwhile. A future of the response is lent only an
+/// anonymous copy, which has the connection but no credentials.
 pub(crate) fn unary<S: Service + ?Sized>(
     service: &S,
     method: Method,
@@ -62,7 +65,8 @@ pub(crate) fn unary<S: Service + ?Sized>(
     }
 }
 
-/// Passes a call to [`Service::stream`].
+/// Passes a call to [`Service::stream`], and lends it to the thread meanwhile. The returned future is lent only an
+/// anonymous copy, which has the connection but no credentials.
 pub(crate) fn stream<S: Service + ?Sized>(
     service: &S,
     method: Method,

@@ -62,7 +62,8 @@ impl Default for MemoryBudget {
 }
 
 impl MemoryBudget {
-    /// Creates a budget of `bytes`, and a quarter more for whole responses, but at most of `BUDGET_KIB` and `SPARE_KIB`.
+    /// Creates a budget of `bytes`, plus a quarter of that as spare memory for whole responses. The two are capped at
+    /// `BUDGET_KIB` and `SPARE_KIB`.
     pub(crate) fn new(bytes: usize) -> Self {
         let spare_kib = kib(bytes / 4).clamp(1, SPARE_KIB);
         let kib = kib(bytes).max(1);
@@ -158,8 +159,9 @@ impl ConnectionUsage {
         Some(MemoryPermit::new(permit.ok()?, self.clone()))
     }
 
-    /// Reserves memory for a response. First waits for the client to read other responses of the connection. Then waits for
-    /// free memory in the server; slow readers lose their responses meanwhile.
+    /// Reserves `kib` for a response. First waits until the connection is within its share of the budget, that is,
+    /// until its client has read other responses. Then waits for free memory in the server; slow readers lose their
+    /// responses meanwhile.
     pub async fn reserve(self: &Arc<Self>, kib: u32) -> Result<MemoryPermit, Status> {
         let budget = &*self.budget;
         // A response takes at most three quarters of the budget. With all of it, it would wait for every slow reader, and every
@@ -202,7 +204,7 @@ pub struct MemoryPermit {
 }
 
 impl MemoryPermit {
-    /// Keeps a value until the permit is released, unless it has one.
+    /// Keeps `guard` alive until the permit is released. If the permit already holds a guard, the new one is dropped.
     pub fn hold(&self, guard: impl std::any::Any + Send + Sync) {
         drop(self.guard.set(Box::new(guard)));
     }

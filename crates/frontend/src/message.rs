@@ -310,8 +310,8 @@ impl MessageBuilder {
         self.buf.extend_from_slice(&encoded[..len]);
     }
 
-    /// Creates a builder for one message of `body_len` bytes. Its buffer has capacity for `fixed` bytes and for the
-    /// shared fields that are short enough to be copied.
+    /// Creates a builder for one message of `body_len` bytes. Its buffer has capacity for `fixed` bytes that are always
+    /// copied, and for those of the shared fields, with the lengths `shared_lens`, that are short enough to be copied.
     pub fn with_shared(
         body_len: usize,
         fixed: usize,

@@ -126,7 +126,7 @@ impl MessageReader {
     }
 
     /// Returns the current message once all its `length` bytes have arrived. Until then buffers them and returns
-    /// `None`.
+    /// `None`. A small message is copied, so that it does not keep the whole read buffer in memory.
     fn take_body(&mut self, length: usize) -> Option<Bytes> {
         if self.body.is_empty() && self.rest.len() >= length {
             let message = self.rest.split_to(length);

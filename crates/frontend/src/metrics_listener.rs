@@ -158,6 +158,7 @@ async fn accept<S: Service>(listener: Listener, service: Rc<S>, open: Rc<OpenCon
     };
     loop {
         let Ok(incoming) = listener.accept().await else {
+            // The process may have run out of file descriptors, and closing a connection frees one.
             open.close_oldest();
             tokio::time::sleep(ACCEPT_PAUSE).await;
             continue;
@@ -178,7 +179,7 @@ async fn accept<S: Service>(listener: Listener, service: Rc<S>, open: Rc<OpenCon
         let mut evicted = must_close.clone();
         tokio::task::spawn_local(async move {
             let eviction = async {
-                // If nobody tells it to close, the connection ends with the thread at the latest.
+                // A connection that is told to close gets a grace period to finish its request, and is then dropped.
                 let _ = evicted.wait_for(|is_evicted| *is_evicted).await;
                 tokio::time::sleep(EVICTION_GRACE).await;
             };
@@ -216,6 +217,7 @@ impl<S: Service> Service for MetricsOnly<S> {
         Box::pin(async { Err(Status::STOPPED) })
     }
 
+    /// Redirects unclean paths, passes those for metrics and health to the service, and answers all others with 404.
     fn http(&self, request: HttpRequest) -> LocalBoxFuture<HttpResponse> {
         if let Some(redirection) = redirect(&request) {
             return Box::pin(async { redirection });

@@ -182,7 +182,7 @@ enum Source {
 }
 
 /// Records a profile as the parameters `seconds` and `debug` ask, and returns the HTTP response. A stop of the server ends
-/// the recording, with status 503.
+/// the recording, with status 503. `release_memory` runs after the encoding, to return the memory of the symbol tables.
 async fn serve_profile(
     source: Source,
     request: HttpRequest,
@@ -280,8 +280,8 @@ async fn record(
     on_own_thread(work).await
 }
 
-/// Runs `work` on a new thread. Its argument returns true once the future is dropped. The blocking pool is not used,
-/// since large reads would lack that thread during the whole profile.
+/// Runs `work` on a new thread. The function that `work` receives returns true once the future is dropped. The blocking
+/// pool is not used, since a profile would occupy a thread that large reads need for its whole duration.
 async fn on_own_thread<T: Send + 'static>(
     work: impl FnOnce(&dyn Fn() -> bool) -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {

@@ -15,7 +15,8 @@ pub fn redirect(request: &HttpRequest) -> Option<HttpResponse> {
     Some(redirect_to(request, &clean))
 }
 
-/// Returns the redirect to another path, with the same query.
+/// Returns the redirect to another path, with the same query. As in Go, only a `GET` request gets a body, with an HTML
+/// link.
 pub(crate) fn redirect_to(request: &HttpRequest, clean_path: &str) -> HttpResponse {
     let mut location = path::escape_path(clean_path);
     if !request.query.is_empty() {

@@ -51,7 +51,7 @@ impl Pieces {
     }
 
     /// Returns the next part of the response once `unsent`, which counts the earlier parts, is nearly empty. Returns
-    /// `None` after the last.
+    /// `None` after the last. Fails if the read fails, or if the pieces do not add up to the announced length.
     ///
     /// Other responses of the connection do not delay it, since the memory of the pieces is reserved.
     pub fn poll_next(

@@ -48,9 +48,10 @@ const CONNECTION_BYTES_MAX: usize = 64 << 20;
 /// this process is not taken for the client's.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Number of checks without data after which a request is refused: if the requests that wait for the memory of the process
-/// have got none of it either, and if any request waits.
+/// Number of checks without data from a connection after which its request is refused, if requests wait for the memory
+/// of the process and none of them has been served meanwhile.
 const BLOCKING_CHECKS_MAX: u32 = 6;
+/// Number of checks without data from a connection after which its request is refused if any request waits.
 const SILENT_CHECKS_MAX: u32 = 60;
 
 /// Size of the reserve, as a multiple of the budget for large requests.
@@ -77,6 +78,7 @@ struct Pool {
 }
 
 impl Pool {
+    /// Creates a pool of `bytes`, counted in whole KiB and at least 1 KiB.
     fn new(bytes: usize) -> Self {
         let kib = u32::try_from(bytes / 1024).unwrap_or(u32::MAX).max(1);
         Self {
@@ -94,6 +96,7 @@ impl Pool {
         if let Ok(permit) = self.free_kib.clone().try_acquire_many_owned(kib) {
             return permit;
         }
+        // While this clone exists, `has_waiters` returns true.
         let _waiter = self.waiters.clone();
         let permit = self.free_kib.clone().acquire_many_owned(kib).await;
         self.served.fetch_add(1, Ordering::Relaxed);
@@ -255,8 +258,9 @@ impl RequestQuota {
         }
     }
 
-    /// Waits for the memory of a decoded request. One that needs more than there is for all of them runs alone. Fails if it needs
-    /// twice as much, which is half of the memory limit.
+    /// Waits for the memory of a decoded request, and returns the permits of the connection and of the process. A
+    /// request that needs more than the whole pool takes all of it, and so runs alone. Fails if it needs more than
+    /// twice the pool of the process, which is half of the memory limit.
     pub async fn take_decoded(&self, bytes: usize) -> Result<[OwnedSemaphorePermit; 2], Status> {
         if bytes / 1024 > 2 * self.process.decoded.kib as usize {
             return Err(Status::REQUEST_TOO_LARGE);
@@ -293,7 +297,9 @@ pub struct Reservation {
     /// Number of checks since the request last got data.
     silent_checks: u32,
     next_check: Option<Pin<Box<Sleep>>>,
+    /// Watches the number of pieces that the requests of the connection have received.
     pieces: Standstill,
+    /// Watches the number of requests that have got memory of the process after a wait.
     served: Standstill,
 }
 
@@ -318,8 +324,11 @@ impl Standstill {
 }
 
 impl Reservation {
-    /// Moves the request to the reserve if others wait and there is room. It leaves the share of its connection too if it gets
-    /// no data while others of the connection do, since their clients may be different ones.
+    /// Exchanges the request's memory in the process's pool for memory of the reserve, if other requests wait for it
+    /// and the reserve has room.
+    ///
+    /// The request also releases its part of the connection's share if it gets no data while other requests of the
+    /// connection do, and some wait for that share. Behind a proxy, these may come from different clients.
     fn move_to_reserve(&mut self, quota: &RequestQuota) {
         let Some(Memory { share, process }) = &mut self.memory else {
             return;
@@ -345,7 +354,8 @@ impl Reservation {
         }
     }
 
-    /// Counts a check. Returns true if the client has sent nothing for too many of them, and others need the memory.
+    /// Counts a periodic check. Returns true if the client has sent nothing for too many checks, and others need the
+    /// memory.
     fn check_should_refuse(&mut self, quota: &RequestQuota) -> bool {
         let own = quota.own.pool(self.bytes);
         let process = quota.process.pool(self.bytes);
@@ -361,6 +371,7 @@ impl Reservation {
         if is_connection_long_silent && (process.has_waiters() || own.has_waiters()) {
             return true;
         }
+        // A single silent request on an active connection is tolerated until the reserve runs low.
         let is_request_long_silent = self.silent_checks > SILENT_CHECKS_MAX;
         is_request_long_silent && quota.process.reserve.is_half_used()
     }
@@ -380,8 +391,9 @@ pub struct RequestPermit {
 }
 
 impl RequestPermit {
-    /// Becomes ready when the request has memory for `bytes`. A smaller reservation is released first. Fails if the request
-    /// may not wait, because it holds back others that have their memory.
+    /// Becomes ready when the request has memory for `bytes`. A smaller reservation is released first. Fails under
+    /// `WaitPolicy::Refuse`: the peer sends nothing until this request is read, so waiting would block the requests
+    /// that already have their memory.
     pub(crate) fn poll_reserve(
         &mut self,
         cx: &mut Context<'_>,
@@ -449,7 +461,7 @@ impl RequestPermit {
     }
 
     /// Becomes ready, with the status of the refusal, if the client has stopped sending and others wait for the memory. Call it
-    /// while the request waits for its client.
+    /// while the request waits for its client. Each of its periodic checks may also move a slow request to the reserve.
     pub(crate) fn poll_refusal(&mut self, cx: &mut Context<'_>) -> Poll<Status> {
         while let Some(reservation) = self.reservation.as_deref_mut() {
             let next_check = &mut reservation.next_check;

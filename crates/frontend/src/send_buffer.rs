@@ -76,8 +76,9 @@ impl ByteBudget {
         Rc::new(Self::with_usage(parent, limits, usage))
     }
 
-    /// Creates the budget of a thread. Its limits apply to `sums`, in which the budgets of the other threads count too.
-    /// The large responses of its connections reserve their memory in `memory`.
+    /// Creates the budget of a thread. Its limits apply to `sums`, in which the budgets of the other threads count too:
+    /// the first has all unsent bytes, the second those without reserved memory. The large responses of its connections
+    /// reserve their memory in `memory`.
     pub(crate) fn for_thread(
         limits: BudgetLimits,
         sums: [Arc<AtomicUsize>; 2],
@@ -99,6 +100,7 @@ impl ByteBudget {
         ))
     }
 
+    /// Creates an empty budget whose large responses count in `usage`.
     fn with_usage(
         parent: Option<Rc<ByteBudget>>,
         limits: BudgetLimits,
@@ -173,7 +175,8 @@ impl ByteBudget {
         self.is_over_hard_limit.get()
     }
 
-    /// Records in the connection if this stream exceeds its hard limit. Only a sender that never waits gets so far.
+    /// Marks the connection if this stream alone exceeds the connection's hard limit. Only a sender that never waits
+    /// gets so far.
     pub(crate) fn check_hard_limit(&self) {
         if let Some(connection) = &self.parent
             && self.unreserved.get() > connection.limits.hard_limit_bytes
@@ -191,9 +194,11 @@ impl ByteBudget {
         is_over(self) || (bytes > 0 && self.parent.as_deref().is_some_and(is_over))
     }
 
-    /// Returns the senders that must wait on this connection. A pause stops its calls too, unless only its streams have unread
-    /// bytes, and these are below three quarters of the hard limit. Streams that are not read stop at half of that limit, so
-    /// they alone never stop the calls.
+    /// Returns which senders must wait on this connection.
+    ///
+    /// A pause holds back new calls as well as streams, except if all unread bytes belong to streams and are below
+    /// three quarters of the hard limit. Unread streams stop sending at half of that limit, so on their own they never
+    /// hold back calls.
     fn pause(&self) -> Pause {
         if !self.is_paused() {
             return Pause::None;
@@ -292,7 +297,8 @@ impl ByteBudget {
         }
     }
 
-    /// Sets `bytes` aside for a response of this connection, if it has room.
+    /// Sets `bytes` aside for a future response, in this connection and its thread, until the result is dropped.
+    /// Returns `None` if the connection has no room.
     pub(crate) fn expect_response(self: &Rc<Self>, bytes: usize) -> Option<ExpectedResponse> {
         if !self.has_room() {
             return None;
@@ -328,7 +334,8 @@ impl ByteBudget {
         }
     }
 
-    /// Counts more bytes here and in all parents.
+    /// Counts more bytes here and in all parents. `is_reserved` is true for bytes of a large response with reserved
+    /// memory, which do not count towards the hard limit.
     fn add(&self, bytes: usize, is_reserved: bool) {
         self.bytes.set(self.bytes.get() + bytes);
         if !is_reserved {
@@ -341,7 +348,8 @@ impl ByteBudget {
         }
     }
 
-    /// Stops counting bytes here and in all parents, and wakes the tasks that wait for room.
+    /// Stops counting bytes here and in all parents, and wakes the tasks that wait for room. `is_reserved` must be the
+    /// same as when they were added.
     fn sub(&self, bytes: usize, is_reserved: bool) {
         let decrease = |cell: &Cell<usize>| {
             let remaining = cell.get().checked_sub(bytes);
@@ -386,8 +394,9 @@ impl ByteBudget {
         }
     }
 
-    /// Wakes all tasks that wait for this budget if its pause has ended, or has ended for calls that it held back. A pause can
-    /// also end through the parent, which does not wake them.
+    /// Wakes all tasks that wait for this budget if its pause has ended, or no longer applies to the calls that it held
+    /// back. This must be called periodically: a pause also ends when the parent's bytes decrease, and the parent wakes
+    /// nobody here.
     pub(crate) fn wake_if_resumed(&self) {
         let has_resumed = match self.pause() {
             Pause::None => true,

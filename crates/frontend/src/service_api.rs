@@ -263,6 +263,7 @@ enum ResponseTarget {
 }
 
 impl ResponseSink {
+    /// Creates the sink for a gRPC call. Senders wait while `budget` counts `max_bytes` or more unread bytes.
     pub(crate) fn new(
         writer: Rc<RefCell<ResponseWriter>>,
         budget: Rc<ByteBudget>,
@@ -345,6 +346,7 @@ impl ResponseSink {
     /// As [`ResponseSink::send`].
     pub fn send_now(&self, message: Message) -> Result<(), Status> {
         let message = message.check_size()?.into_complete()?;
+        // This marks the connection for closing if the stream keeps sending although far too much of it is unread.
         self.budget.check_hard_limit();
         #[cfg(feature = "traces")]
         if let Some(spans) = &self.spans {

@@ -139,6 +139,7 @@ impl ThreadState {
             self.for_each_connection(|connection| connection.restart_timeouts(now_ms));
         }
         self.deadlines.sweep(now_ms);
+        // An idle thread ticks less often once it has been unused for long, so the time of its last use is recorded.
         if self.now_ms.has_reads() || self.connection_count() > 0 {
             self.connected_ms.set(now_ms);
         }
@@ -157,8 +158,11 @@ impl ThreadState {
         now_ms
     }
 
-    /// Returns the time at which the thread needs the tick after the one at `ticked_ms`, as far as it knows now.
+    /// Returns the time at which the thread needs the tick after the one at `ticked_ms`, as far as it knows now. That
+    /// is the next deadline or delayed flush, or else the end of an interval that is longer the less the thread is
+    /// used.
     pub(crate) fn next_tick_ms(&self, ticked_ms: u64) -> u64 {
+        // Running tasks read the coarse clock, so reads since the last tick show that the thread has had work.
         let is_active = self.now_ms.has_reads() || self.unsent.bytes() > 0;
         let idle_ms = if is_active {
             INSPECT_MS
@@ -242,8 +246,8 @@ impl ThreadState {
         }
     }
 
-    /// Counts a request as `weight` calls until the returned guard is dropped. Its connection has `own_calls` others. Returns `None`
-    /// if there are too many calls.
+    /// Counts a request as `weight` calls until the returned guard is dropped. `own_calls` is the number of other calls
+    /// on its connection. Returns `None` if the server, with all its threads, has too many calls.
     pub(crate) fn begin_stream(
         self: &Rc<Self>,
         weight: usize,
@@ -252,7 +256,8 @@ impl ThreadState {
         let streams = self.streams.get();
         let of_others = self.shared_streams.of_others() / STREAM_BYTES;
         let free = self.budgets.streams_max.saturating_sub(streams + of_others);
-        // A connection with many calls is refused while there is still room for those of others.
+        // The more calls a connection has, the more free room it needs. So it is refused while other connections still
+        // fit.
         let needed = weight * (1 + own_calls / OWN_CALLS_PER_FREE);
         if needed > free {
             return None;

@@ -96,6 +96,8 @@ impl<S: Service> Service for TracedService<S> {
         self.stream_call(method, Call::resume(metadata), inbound, outbound)
     }
 
+    /// Passes a unary call to the inner service. A sampled call gets a server span, and inside it a span for the
+    /// request.
     #[inline]
     fn unary_call(&self, method: Method, mut call: Call, body: Bytes) -> UnaryResponse {
         let Some(span) = self.start_span(method, &mut call) else {
@@ -105,6 +107,8 @@ impl<S: Service> Service for TracedService<S> {
         trace_unary(span, request, self.inner.unary_call(method, call, body))
     }
 
+    /// Passes a streaming call to the inner service. For a sampled call, both directions of the stream also report
+    /// their messages to the spans, and the result becomes the status of the server span.
     fn stream_call(
         &self,
         method: Method,
@@ -161,6 +165,7 @@ fn trace_unary(
     mut request: Option<RequestSpan>,
     response: UnaryResponse,
 ) -> UnaryResponse {
+    // A response that comes later means that the request has passed the service's immediate checks.
     if let Some(request) = &mut request
         && matches!(response, UnaryResponse::Later(_))
     {

@@ -39,6 +39,7 @@ pub(super) async fn tick<S: Service>(
 }
 
 /// Waits until the thread or the service needs the tick after the one at `ticked_ms`, and returns the time for which it was planned.
+/// Ticks are at least `TICK_MS` apart.
 async fn wait_until_due(thread: &ThreadState, service: &impl Service, ticked_ms: u64) -> u64 {
     let mut due_ms = u64::MAX;
     let mut pause = std::pin::pin!(tokio::time::sleep(Duration::MAX));

@@ -23,7 +23,8 @@ struct ConnectionTimes {
 }
 
 impl ThreadTurn {
-    /// Describes what the thread did for most of the turn.
+    /// Describes what the thread did for most of the turn. If connections took at least half of it, the text names the
+    /// client whose task had the longest poll.
     #[must_use]
     pub fn cause(&self) -> String {
         match self.connections.longest {

@@ -62,8 +62,10 @@ impl RequestBody {
         }
     }
 
-    /// Returns the next data of a request that has `received_bytes` so far and may have `bytes_max`, as soon as `permit` has
-    /// the memory for it. Fails if the body breaks off, or stops while others wait for that memory.
+    /// Returns the next data of the body, or `None` at its end. First waits until `permit` has reserved memory for a
+    /// request that has `received_bytes` so far and may grow to `bytes_max`.
+    ///
+    /// Fails if the body breaks off, or if the client stops sending while other requests wait for that memory.
     pub fn poll_within(
         &mut self,
         cx: &mut Context<'_>,
@@ -83,7 +85,7 @@ impl RequestBody {
         Poll::Ready(data.transpose().map_err(|_| Status::CONTEXT_CANCELED))
     }
 
-    /// Returns the next data, or `None` at the end.
+    /// Returns the next data, or `None` at the end. Skips trailers.
     pub(crate) fn poll_data(
         &mut self,
         cx: &mut Context<'_>,

@@ -61,7 +61,8 @@ impl RunningCall {
         } else {
             return Poll::Pending;
         };
-        // Streams are never slow: their clients decide how long they last.
+        // The result is for the report of slow calls. Streams are never reported: their clients decide how long they
+        // last.
         let _ = self.record.end(&result);
         Poll::Ready(result)
     }
@@ -74,16 +75,19 @@ pub struct CallBody {
     output: &'static MessageDescriptor,
     /// True if each response is a line of its own.
     is_stream: bool,
+    /// Response, or piece of a response, that is being converted.
     current: Option<PendingResponse>,
+    /// Converter of the current message; `None` between messages.
     writer: Option<JsonWriter>,
     /// Error that follows the responses.
     error: Option<Status>,
+    /// JSON that has not been sent yet: the next part of the body.
     text: String,
     /// Length of the line that has just begun, if it has several parts.
     line_len: Option<usize>,
     /// True if `text` must be sent before more is added.
     is_part_complete: bool,
-    /// Counts the last part until the next one is requested.
+    /// Counts the last part among the connection's unsent bytes, until the next part is requested.
     last_part: BudgetPermit,
 }
 
@@ -94,6 +98,7 @@ impl Drop for CallBody {
 }
 
 impl CallBody {
+    /// Creates the body for the responses of `call`, which are messages of the type `output`.
     pub(super) fn new(
         call: RunningCall,
         responses: Rc<PendingResponses>,
@@ -154,11 +159,13 @@ impl CallBody {
         Ok(is_finished.then(|| std::mem::take(&mut self.text)))
     }
 
-    /// Returns the next part of the JSON text, or `None` at its end. For a stream, a part has at most one line.
+    /// Runs the call, and returns the next part of the JSON text, or `None` at its end. For a stream, a part has at
+    /// most one line.
     pub(super) fn poll_text(
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<String, BodyError>>> {
+        // A request for the next part means that the previous one no longer counts as unsent.
         self.last_part.resize(0);
         loop {
             if self.write().is_err() {
@@ -193,6 +200,9 @@ impl CallBody {
     }
 
     /// Converts pending responses, and then the call's error, to JSON in `text`, until nothing is left or `text` must be sent.
+    ///
+    /// A pending response may hold several messages, or only a piece of a large one. On a stream, each message becomes
+    /// one line of the form `{"result":...}`.
     fn write(&mut self) -> Result<(), Malformed> {
         while !self.is_part_complete {
             if self.current.is_none() {

@@ -93,6 +93,8 @@ impl<T: AsyncRead + Unpin> Shared<T> {
 }
 
 impl<T: AsyncRead + Unpin> AsyncRead for SharedIo<T> {
+    /// Returns the bytes that were read ahead first. Only when there are none does it read from the socket, and count
+    /// the new bytes in `read_bytes`.
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -101,7 +103,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for SharedIo<T> {
         let mut shared = self.0.borrow_mut();
         if !shared.ahead.is_empty() {
             let len = shared.ahead.len().min(buf.remaining());
-            // This drops the buffer with its last byte.
+            // The buffer is freed once its last byte has been split off.
             buf.put_slice(&shared.ahead.split_to(len));
             return Poll::Ready(Ok(()));
         }
@@ -156,7 +158,8 @@ impl<T: AsyncRead + Unpin> PollEnd for RefCell<Shared<T>> {
             if !is_open {
                 return Poll::Ready(());
             }
-            // The HTTP library has found nothing to read before, and nothing else would wake it now.
+            // This read has consumed the socket's readiness, so the task must wake itself for hyper to see the new
+            // bytes.
             cx.waker().wake_by_ref();
         }
         Poll::Pending

@@ -55,6 +55,9 @@ impl<S: Service> Gateway<S> {
 
     /// Answers a request whose path begins with [`routes::PREFIX`].
     ///
+    /// Waits for the call's first response message, so that an error before it can still set the HTTP status. A call
+    /// that has already ended with a short result gets a complete body; any other body is streamed.
+    ///
     /// # Cancel safety
     ///
     /// Dropping it cancels the call, as does dropping the body of the response.
@@ -76,7 +79,8 @@ impl<S: Service> Gateway<S> {
             Err(status) => return error_response(&status, false),
         };
         if let Err(status) = poll_fn(|cx| call.poll_begin(cx)).await {
-            // In etcd, a stream with a single request only begins after that request is converted.
+            // If the only request of a server stream is malformed, etcd fails before the stream begins. That error
+            // therefore has the format of a unary call.
             let is_rejected =
                 method.kind() == MethodKind::ServerStream && record.is_json_wrong.get();
             return error_response(&status, is_stream && !is_rejected);
@@ -94,7 +98,8 @@ impl<S: Service> Gateway<S> {
         }
     }
 
-    /// Serves the call of an accepted websocket. `read_ahead` has the bytes that were read together with the handshake.
+    /// Serves the call of an accepted websocket, and then sends a close frame. Logs the close if one of the server's
+    /// limits has caused it. `read_ahead` has the bytes that were read together with the handshake.
     ///
     /// Differs from etcd: a method with a single request is called when it has that request. etcd waits until the
     /// websocket is closed, and so never responds.
@@ -111,7 +116,8 @@ impl<S: Service> Gateway<S> {
     ) {
         let thread = &self.thread;
         let client = client.for_websocket();
-        // The call's quota may be used up by a request that needs the next message.
+        // Incomplete websocket messages get a quota of their own. The call's quota may be used up by a partial request
+        // that needs the next message, and sharing it would then block both.
         let quota = thread.new_request_quota(client.info().remote);
         let socket = WebSocket::new(io, read_ahead, &thread.options, quota).await;
         let respond = async |body| {
@@ -122,7 +128,7 @@ impl<S: Service> Gateway<S> {
         let stopped_while_idle = async {
             // An error means that the API server is gone.
             drop(stop.wait_for(|stop| *stop).await);
-            // After its first message, the websocket has a call, which ends by itself.
+            // After its first message, the websocket has a call, which handles the stop itself.
             if socket.has_received() {
                 std::future::pending::<()>().await;
             }
@@ -146,6 +152,7 @@ impl<S: Service> Gateway<S> {
     }
 
     /// Starts the call for an HTTP request. Returns the body of its response, which runs the call, and its record.
+    /// Fails if the timeout header is malformed, or if the server has too many calls.
     fn start(
         &self,
         method: Method,
@@ -177,6 +184,9 @@ impl<S: Service> Gateway<S> {
     }
 
     /// Returns the future that passes `requests` to the service and queues its responses in `responses`.
+    ///
+    /// For a unary call, the future also records the result, reports the call if it was slow, and queues a large
+    /// response piece by piece as the client reads it.
     fn handle(
         &self,
         record: &Rc<CallRecord>,
@@ -234,7 +244,8 @@ impl<S: Service> Gateway<S> {
     }
 }
 
-/// Returns a future that is ready when a call must end: after its timeout, or when `stop` becomes true.
+/// Returns a future that is ready with the call's error status when the call must end: after `timeout`, or when `stop`
+/// becomes true. `None` disables either cause.
 fn end_of_call(
     timeout: Option<Duration>,
     stop: Option<watch::Receiver<bool>>,

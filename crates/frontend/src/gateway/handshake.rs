@@ -36,7 +36,8 @@ pub(crate) fn is_websocket(headers: &HeaderMap) -> bool {
     lists(headers, &UPGRADE, "websocket") && lists(headers, &CONNECTION, "upgrade")
 }
 
-/// Returns the response that accepts a websocket for the call of this path, or an error.
+/// Returns the response that accepts a websocket for the call of this path, or an error. The accepting response carries
+/// a `WebSocketCall` with the path and the client's token, from which the connection starts the call after the upgrade.
 ///
 /// Source: gorilla/websocket v1.5.3 server.go `Upgrade`.
 pub(crate) fn accept_websocket(path: &str, head: &Parts) -> Response<HttpBody> {
@@ -57,6 +58,7 @@ pub(crate) fn accept_websocket(path: &str, head: &Parts) -> Response<HttpBody> {
     headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
     headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
     headers.insert(SEC_WEBSOCKET_ACCEPT, accept);
+    // A browser can send its token as the subprotocols `Bearer, <token>`, and expects the server to select one of them.
     if protocols(&head.headers).starts_with("Bearer") {
         headers.insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static("Bearer"));
     }

@@ -34,7 +34,8 @@ pub(super) fn exact_integer(text: &str) -> Option<i128> {
     plain.parse().ok()
 }
 
-/// Returns a JSON text in which each integer is written as plain digits, or `None` if it is that already.
+/// Returns a copy of a JSON text in which each integer, such as `1e3`, is written as plain digits. Returns `None` if
+/// that changes nothing.
 pub(super) fn with_plain_integers(json: &[u8]) -> Option<Vec<u8>> {
     let mut plain = Vec::with_capacity(json.len());
     let mut rest = json;

@@ -66,7 +66,8 @@ pub(crate) fn read_message(
         let mut source = serde_json::Deserializer::from_slice(json);
         MessageSeed(descriptor).deserialize(&mut source)
     };
-    // No field takes a float, so a request with an integer such as `1e3` fails at first.
+    // The JSON library reads an integer such as `1e3` as a float, which no field accepts. So a failed request is read
+    // once more, with its integers rewritten as plain digits.
     let message = read(json).or_else(|error| match with_plain_integers(json) {
         Some(plain) => read(&plain),
         None => Err(error),
@@ -129,7 +130,8 @@ impl<'de> Visitor<'de> for MessageSeed {
         write!(f, "an object for {}", self.0.name)
     }
 
-    /// Encodes the known fields of an object. Fails for a duplicate field, and for two fields of the same oneof.
+    /// Encodes the known fields of an object. Fails for a duplicate field, and for two fields of the same oneof. The
+    /// only misspelling that is accepted is `TTL` in another letter case.
     fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<Vec<u8>, A::Error> {
         let mut fields: Vec<(u32, Vec<u8>)> = Vec::new();
         let mut oneofs_set = Vec::new();
@@ -186,7 +188,7 @@ impl<'de> Visitor<'de> for MessageSeed {
 /// Meaning of a name in an object.
 enum FieldName {
     Known(&'static FieldDescriptor),
-    /// [`TTL`] in other letters. It counts only if the object lacks the right name.
+    /// [`TTL`] in another letter case. It counts only if the object lacks the right name.
     Misspelled(&'static FieldDescriptor),
     Unknown,
 }
@@ -244,6 +246,7 @@ impl FieldSeed<'_> {
             return Err(E::custom(format_args!("unexpected token {value}")));
         }
         let Some(encoded) = encode(self.field, &value)? else {
+            // The name of an unknown enum value leaves the field unset.
             return Ok(false);
         };
         // Default values are not encoded, except in a oneof.

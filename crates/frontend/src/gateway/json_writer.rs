@@ -94,10 +94,10 @@ impl JsonWriter {
         Ok(self.open.is_empty())
     }
 
-    /// Returns the length of the text that is still to be written, without encoding the values.
+    /// Returns the length of the JSON text that is still to be written, without encoding the bytes values.
     ///
-    /// If `source` ends before the message, that must be a watch response whose events follow. The result is then `None` unless
-    /// their length is given.
+    /// If `source` ends before the message does, the message must be a watch response whose events follow in later
+    /// pieces. `events_json_len` is then the length of those events as JSON; without it, the result is `None`.
     pub(super) fn measure(
         mut self,
         mut source: impl Buf,
@@ -142,7 +142,8 @@ impl JsonWriter {
         });
     }
 
-    /// Converts the next field in `source` to JSON. A nested message or a bytes value is only begun.
+    /// Converts the next field in `source` to JSON, and skips it if it is unknown or has its default value. For a
+    /// nested message or a bytes value, it writes only the opening character; `write` continues with the content.
     fn write_field(&mut self, source: &mut impl Buf, out: &mut String) -> Result<(), Malformed> {
         let message = self.open.last_mut().ok_or(Malformed)?;
         let remaining_before = source.remaining();
@@ -232,7 +233,8 @@ pub(crate) fn events_json_len(events: &[u8]) -> usize {
         Ok(Some(len)) => len,
         Ok(None) | Err(Malformed) => 0,
     };
-    // The opening brace takes the place of the frame's comma.
+    // Removes the text around the events. The opening brace is as long as the comma that `EVENTS_FRAME` has in its
+    // place.
     (opening.len() + remaining_len).saturating_sub(EVENTS_FRAME.len())
 }
 

@@ -26,7 +26,7 @@ pub(super) fn collect_metadata(headers: &HeaderMap) -> Metadata {
     })
 }
 
-/// Returns true if the call of a request has a token, valid or not, or is the one that takes a password.
+/// Returns true if a request carries a token, valid or not, or calls `Authenticate`, which takes a password instead.
 pub(crate) fn has_credentials(path: &str, headers: &HeaderMap) -> bool {
     let has_token = if handshake::is_websocket(headers) {
         handshake::token(headers).is_some_and(|token| !token.is_empty())

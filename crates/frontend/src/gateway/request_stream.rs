@@ -25,6 +25,8 @@ pub(crate) struct JsonRequests {
 }
 
 impl JsonRequests {
+    /// Creates a reader that converts the JSON objects in `body` to messages of the type `input`. `permit` reserves the
+    /// memory of each incomplete request.
     pub(super) fn new(
         body: RequestBody,
         record: Rc<CallRecord>,
@@ -44,8 +46,8 @@ impl JsonRequests {
 
     /// Returns the next message, or `None` after the last.
     ///
-    /// A method with a single request gets it from the first object, and an empty one if there is none. The rest of the
-    /// body is ignored.
+    /// A method with a single request gets it from the first object, and an empty one if there is none. The next poll
+    /// then reads and discards the rest of the body.
     pub(crate) fn poll_message(
         &mut self,
         cx: &mut Context<'_>,
@@ -62,6 +64,7 @@ impl JsonRequests {
             if self.record.is_body_ended.get() {
                 self.is_ended = true;
                 self.permit.finish();
+                // Leftover text is an incomplete object, which fails to convert.
                 let rest = self.splitter.take_rest();
                 if rest.is_empty() && !is_single {
                     break;
@@ -71,7 +74,7 @@ impl JsonRequests {
             ready!(self.poll_body(cx))?;
         }
         if is_single && self.poll_discard(cx).is_pending() {
-            // The client may never end the body.
+            // The client may never end the body, so the request must not keep its memory while this waits.
             self.reservation = None;
             return Poll::Pending;
         }

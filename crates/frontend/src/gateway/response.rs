@@ -23,7 +23,8 @@ pub(super) fn ok_response(body: HttpBody) -> Response<HttpBody> {
     response
 }
 
-/// Creates the response to a call that has failed. `is_stream` is true for a method with several responses.
+/// Creates the response to a call that has failed. `is_stream` is true for a method with several responses. An
+/// authentication error of a unary call is repeated in `WWW-Authenticate`, as grpc-gateway does.
 pub(super) fn error_response(status: &Status, is_stream: bool) -> Response<HttpBody> {
     let mut response = Response::new(HttpBody::full(status_json(status, is_stream)));
     *response.status_mut() = http_status(status.code());

@@ -56,7 +56,8 @@ struct PartialMessage {
 }
 
 impl PartialMessage {
-    /// Stops counting `bytes`, which the library has handed out. Releases the memory if no more than one read is left.
+    /// Stops counting `bytes`, which the library has handed out. Releases the reserved memory if at most `READ_BYTES`
+    /// remain.
     fn subtract(&mut self, bytes: usize) {
         self.read_bytes = self.read_bytes.saturating_sub(bytes);
         if self.read_bytes <= READ_BYTES {
@@ -66,7 +67,8 @@ impl PartialMessage {
 }
 
 impl<T: AsyncRead + AsyncWrite + Unpin> WebSocket<T> {
-    /// Takes a connection after the handshake. `read_ahead` has the bytes that were read together with the handshake.
+    /// Wraps a connection whose handshake is complete. `read_ahead` has the bytes that were read together with the
+    /// handshake, and `quota` limits the memory of incomplete messages.
     pub(crate) async fn new(
         io: SharedIo<T>,
         read_ahead: Vec<u8>,
@@ -147,12 +149,12 @@ impl<T: AsyncRead + AsyncWrite + Unpin> WebSocket<T> {
             permit: self.quota.new_permit(),
         };
         loop {
-            // A call that has its only request takes no more messages. They are dropped.
+            // This fails once a call with a single request has received it. Later messages are then read and dropped.
             let slot = requests.reserve().await;
             match poll_fn(|cx| self.poll_message(cx, &mut partial)).await {
                 Err(code) => return code,
                 Ok(Message::Close(_)) => return CloseCode::Normal,
-                // These may arrive between the frames of a message.
+                // Control frames may arrive between the frames of a message, so only their own bytes stop counting.
                 Ok(Message::Ping(data) | Message::Pong(data)) => {
                     partial.subtract(CONTROL_HEADER_BYTES + data.len());
                 }
@@ -161,14 +163,17 @@ impl<T: AsyncRead + AsyncWrite + Unpin> WebSocket<T> {
                     if let Ok(slot) = slot {
                         slot.send(message.into_data());
                     }
+                    // The message is complete, so none of its bytes count any more.
                     partial.subtract(partial.read_bytes);
                 }
             }
         }
     }
 
-    /// Returns the next message of any kind. Reads only while the quota has memory for the bytes of `partial`. Fails with the close
-    /// code if reading fails, or if the client stops in a message whose memory others wait for.
+    /// Returns the next message of any kind. Reads only while the quota has memory for the bytes of `partial`.
+    ///
+    /// Fails with the close code if the connection ends or reading fails. The code is `Again` if the quota refuses the
+    /// message, as it does when the client stalls in the middle of it while other requests wait for memory.
     fn poll_message(
         &self,
         cx: &mut Context<'_>,
@@ -181,6 +186,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> WebSocket<T> {
         let new_bytes = self.io.take_read_bytes();
         *read_bytes += new_bytes;
         if new_bytes > 0 {
+            // This tells the quota that the client is not stalled.
             permit.count_piece();
         }
         let Poll::Ready(next) = next else {
@@ -260,8 +266,8 @@ struct Line {
 }
 
 impl Line {
-    /// Adds text that has no line end before its last byte. Returns a frame if the line is complete or long. Empty
-    /// lines have no frame.
+    /// Appends `piece`, which may contain a newline only as its last byte. Returns a frame with the buffered text if
+    /// the line is complete or has reached `FRAME_BYTES`. Empty lines produce no frame.
     fn push(&mut self, piece: &[u8]) -> Option<Frame> {
         let without_newline = piece.strip_suffix(b"\n");
         let is_final = without_newline.is_some();

@@ -31,7 +31,9 @@ impl ChunkWriter {
         Self::of_frame(format!("{len:X}\r\n").into(), first, len)
     }
 
-    /// Prepares to write one frame of a chunk that still lacks `left_bytes`, and the line break if the frame completes it.
+    /// Prepares to write `data`, one frame of a chunk that still lacks `left_bytes`, and the line break if the frame
+    /// completes the chunk. `size_line` is empty except for the first frame. Fails if `data` is longer than
+    /// `left_bytes`.
     fn of_frame(size_line: Bytes, data: Bytes, left_bytes: usize) -> Result<Self, BodyError> {
         let left_bytes = left_bytes.checked_sub(data.len()).ok_or(BodyError)?;
         let end: &[u8] = if left_bytes == 0 { b"\r\n" } else { b"" };

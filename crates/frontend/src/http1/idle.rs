@@ -47,12 +47,17 @@ pub(super) struct Progress {
     position: Cell<Position>,
     /// Number of the newest request.
     request: Cell<u64>,
+    /// True once the body of the newest request has been read to its end.
     is_request_read: Cell<bool>,
+    /// True if all that hyper has taken of the response is flushed to the socket.
     is_flushed: Cell<bool>,
     /// True if a long chunk waits until hyper has written what precedes it.
     awaits_flush: Cell<bool>,
+    /// True if hyper sends the response in the chunked encoding: over HTTP/1.1, and with an unknown length.
     is_chunked: Cell<bool>,
+    /// True if the connection must close after this response.
     is_last: Cell<bool>,
+    /// Body of the response. It is kept here, so that `take_wait` can take it away from hyper.
     body: RefCell<Option<HttpBody>>,
 }
 
@@ -64,6 +69,7 @@ impl Progress {
         let asks_to_close = options
             .flat_map(|value| value.as_bytes().split(|byte| *byte == b','))
             .any(|option| option.trim_ascii().eq_ignore_ascii_case(b"close"));
+        // RFC 9112, section 6.1, requires closing the connection after a request that has both fields.
         let has_two_lengths =
             headers.contains_key(TRANSFER_ENCODING) && headers.contains_key(CONTENT_LENGTH);
         self.is_last.set(asks_to_close || has_two_lengths);
@@ -132,13 +138,15 @@ impl Body for ObservedRequest {
     type Data = Bytes;
     type Error = hyper::Error;
 
+    /// Passes on the next frame. At the end of the body, marks the request as read, unless a newer request has begun.
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
         let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
         if matches!(frame, Some(Err(_))) {
-            // A body also ends after an error. The changed number keeps that end from marking the request as read.
+            // A failed body also ends, but must not count as read. With a wrong number, it never matches the check
+            // below.
             self.number = self.number.wrapping_sub(1);
         }
         let is_end = frame.is_none() || self.body.is_end_stream();
@@ -237,6 +245,7 @@ pub(super) struct ObservedIo<T> {
 }
 
 impl<T: AsyncRead + Unpin> AsyncRead for ObservedIo<T> {
+    /// Reads with escaped request targets, and records whether the connection is idle after a response.
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -281,6 +290,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for ObservedIo<T> {
         self.io.is_write_vectored()
     }
 
+    /// Flushes, records whether that has completed, and then wakes the task if a long chunk has waited for this flush.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut self.io).poll_flush(cx);
         let is_flushed = matches!(flushed, Poll::Ready(Ok(())));

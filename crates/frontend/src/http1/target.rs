@@ -52,7 +52,8 @@ impl Position {
         }
     }
 
-    /// Moves over bytes, up to the end of a header or to a byte that needs an escape. Returns their number.
+    /// Advances the position over `bytes`, and stops early after the end of a header or before a byte that needs an
+    /// escape. Returns the number of bytes passed.
     fn advance(&mut self, bytes: &[u8]) -> usize {
         let mut at = 0;
         while let Some(&byte) = bytes.get(at) {
@@ -132,7 +133,7 @@ fn needs_escape(byte: u8) -> bool {
     matches!(byte, b'"' | b'#' | b'<' | b'>' | b'`' | 0x80..)
 }
 
-/// Returns a target with the same meaning that hyper takes.
+/// Percent-encodes the bytes of a request target that hyper would not accept. The meaning of the target stays the same.
 pub(crate) fn escape_target(target: &[u8]) -> Cow<'_, [u8]> {
     if !target.iter().copied().any(needs_escape) {
         return Cow::Borrowed(target);
@@ -147,7 +148,8 @@ pub(crate) fn escape_target(target: &[u8]) -> Cow<'_, [u8]> {
     Cow::Owned(escaped)
 }
 
-/// Reads from a connection at `position`, with escaped targets, and not beyond the end of a header.
+/// Reads from a connection, percent-encodes the bytes of request targets that hyper would not accept, and advances
+/// `position`. A read never extends beyond the end of a header.
 pub(super) fn poll_read<T: AsyncRead + Unpin>(
     io: &mut SharedIo<T>,
     position: &Cell<Position>,
@@ -165,7 +167,8 @@ pub(super) fn poll_read<T: AsyncRead + Unpin>(
         if held_back.is_empty() {
             return Poll::Ready(Ok(()));
         }
-        // These bytes go back to the connection for the next read. If they begin in a target, that is escaped.
+        // These bytes go back to the connection for the next read. If they begin inside a target, its rest is escaped
+        // first.
         let target_len = match next {
             Position::Target => held_back.iter().take_while(|byte| **byte > b' ').count(),
             _ => 0,

@@ -89,7 +89,8 @@ impl CallContext {
 }
 
 enum Step {
-    /// The message is there if it has arrived, and waits for the client to read other responses.
+    /// The request is being read. The second field holds it once it has arrived, while the call is held back until the
+    /// client reads other responses.
     Receiving(MessageStream, Option<Bytes>),
     Handling(LocalBoxFuture<Result<Message, Status>>),
     /// The beginning of a large response is sent. The budget counts its unsent pieces.
@@ -116,6 +117,7 @@ pub(crate) struct Unary<S> {
 }
 
 impl<S: Service> Unary<S> {
+    /// Creates a call that waits for its request on `inbound`, and starts to measure its duration.
     pub(crate) fn new(
         context: CallContext,
         service: Rc<S>,
@@ -199,8 +201,11 @@ impl<S: Service> Unary<S> {
         Poll::Ready(())
     }
 
-    /// Waits until the connection is not paused and the request has arrived, and passes it to the service. Ready if the
-    /// request cannot be read or the service responds at once. Otherwise stores the service's future in `step`.
+    /// Waits for the request, and passes it to the service. The call is held back while the client has too many unread
+    /// responses on this connection.
+    ///
+    /// Ready if the request cannot be read or the service responds at once. Otherwise stores the service's future in
+    /// `step`.
     fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<Result<Message, Status>> {
         let Step::Receiving(inbound, received) = &mut self.step else {
             return Poll::Pending;
@@ -216,9 +221,11 @@ impl<S: Service> Unary<S> {
         };
         if is_held_back {
             *received = Some(body);
+            // The kept request occupies memory, so it may be refused while other requests wait for that memory.
             return inbound.permit().poll_refusal(cx).map(Err);
         }
         self.paused = None;
+        // A large range, put or transaction keeps its memory until its response. Other requests release it here.
         let is_kept = keeps_reservation(self.method);
         self.reservation = inbound.permit().finish().filter(|_| is_kept);
         if slow_calls::keeps_request(self.method) {

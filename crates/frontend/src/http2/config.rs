@@ -14,7 +14,8 @@ const HEADER_LIST_MAX_BYTES: usize = 64 * 1024;
 
 /// Returns the HTTP/2 limits for a client's connection. All connections of the server share one window budget.
 pub(super) fn config(thread: &ThreadState) -> Config {
-    // Further calls wait in the client, while its open streams, such as lease renewals, go on.
+    // Advertising the limit makes further calls wait in the client, while its open streams, such as lease renewals, go
+    // on.
     let calls_max = u32::try_from(thread.connection_calls_max()).unwrap_or(u32::MAX);
     let streams_max = thread.options.max_concurrent_streams.min(STREAMS_MAX);
     Config {

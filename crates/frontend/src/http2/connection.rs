@@ -154,6 +154,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
             _live: thread.begin_connection(),
             thread,
         };
+        // The reads above may have returned frames along with the preface.
         if connection.receive(&mut unfinished).is_err() {
             connection.begin_close();
         }
@@ -180,12 +181,14 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
 
     /// Serves the connection, or continues to close it. Ready when it can be dropped.
     fn poll_once(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        // A close reason means that the server has given up on this client, so the connection ends without a graceful
+        // close.
         if let Some(reason) = self.state.close_reason() {
             if !self.is_closing {
                 self.http2
                     .http2()
                     .go_away(ErrorCode::NO_ERROR, reason.as_bytes());
-                // The client does not read, so it gets the frame only if the socket has room.
+                // This does not wait for the client, which gets the frame only if the socket has room.
                 let _ = self.poll_write(cx);
             }
             return Poll::Ready(());
@@ -207,7 +210,8 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         self.state.begin_close(self.thread.now_ms.get());
     }
 
-    /// Reads, polls the calls and writes. Ready when the connection ends.
+    /// Reads and starts new calls, polls the running ones, and writes their output. In between, it applies the thread's
+    /// shutdown and ping requests and enforces the memory limits. Ready when the connection ends.
     fn poll_serve(&mut self, cx: &mut Context<'_>) -> Poll<End> {
         self.apply_control_flags();
         if let Poll::Ready(end) = self.poll_requests(cx) {
@@ -245,7 +249,8 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         detector.poll(cx, &self.http2, requests, unsent);
     }
 
-    /// Begins a graceful shutdown or sends a ping, if the thread has requested that.
+    /// Begins a graceful shutdown or sends a ping, if the thread has requested that. A shutdown also ends the
+    /// bidirectional streams, which would never end by themselves.
     fn apply_control_flags(&mut self) {
         if self.state.take_drain() {
             match self.thread.waits_for_clients() {
@@ -260,9 +265,11 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
     }
 
     /// Defers the flush if the output has only PING acks, and returns whether it did. Clients send a ping with almost every
-    /// response that they read, to measure the bandwidth, and each ack would need its own write.
+    /// response that they read, to measure the bandwidth, and each ack would need its own write. A deferred ack leaves
+    /// with the next frame, or when the thread's timer asks for a flush.
     ///
-    /// The ack of a rare ping is not deferred. No frame would follow in time, and its timer costs more than the write.
+    /// The ack of a rare ping is not deferred: no other frame is likely to follow, and the timer costs more than the
+    /// write.
     fn defer_flush(&self) -> bool {
         if self.state.take_flush() || !self.http2.http2().output().has_only_ping_acks() {
             return false;
@@ -276,13 +283,17 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         true
     }
 
-    /// Waits for the connection's turn, and uses it. Queues the connection for another turn if it has input left. Ready when the
-    /// connection must end.
+    /// Waits for the connection's turn, and uses it to read requests and start calls. Queues the connection for another
+    /// turn if it has input left. Ready when the connection must end.
+    ///
+    /// A turn is a limited amount of reading. Busy connections of a thread take turns, so that none can starve the
+    /// others.
     fn poll_requests(&mut self, cx: &mut Context<'_>) -> Poll<End> {
         if !self.turns.is_queued() && self.adds_to_overload() {
             self.turns.queue_without_backlog();
         }
         let turn = ready!(self.turns.poll_turn(cx));
+        // Calls that start during the turn see this backlog in their origin.
         self.client.backlog.set(turn.backlog());
         let used = self.poll_use_turn(cx, self.limits_of(&turn));
         self.client.backlog.set(InputBacklog::None);
@@ -306,7 +317,8 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
     fn limits_of(&self, turn: &Turn) -> TurnLimits {
         let (steps_max, reads_max) = match turn {
             Turn::Short => (SHORT_TURN_STARTS_MAX, SHORT_TURN_READS_MAX),
-            // A read whose writes are shed takes long, and starts no call.
+            // During an overload, writes are rejected within the read itself. Such a read takes long but counts as one
+            // step.
             Turn::Full { .. } if self.service.load_shedder().is_some() => {
                 (STARTS_MAX, SHEDDING_READS_MAX)
             }
@@ -318,8 +330,9 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         }
     }
 
-    /// Takes one received call after the other, and reads from the socket whenever there is none. Pending when the socket has
-    /// no more input, and ready when the turn is used up before. Fails if the connection must end.
+    /// Starts one received call after the other, and reads from the socket whenever there is none. Pending when the
+    /// socket has no more input, and ready when `limits` or `POLL_TIME_MAX` end the turn first. Fails if the connection
+    /// must end.
     fn poll_use_turn(&mut self, cx: &mut Context<'_>, limits: TurnLimits) -> Poll<Result<(), End>> {
         let mut reads = 0;
         let mut first_clock_read = None;
@@ -347,6 +360,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
 
     /// Reads once, and handles the received frames. Fails if the client is gone, or if the frames end the connection.
     fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), End>> {
+        // All connections of the thread read into one buffer. Each keeps only its incomplete frame between reads.
         let thread = self.thread.clone();
         let buffer = &mut *thread.read_buffer.borrow_mut();
         buffer.clear();
@@ -361,7 +375,8 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         Poll::Ready(received)
     }
 
-    /// Processes the complete frames in `input`. Fails after a protocol error, or too many pings or settings.
+    /// Processes the complete frames in `input`, and leaves an incomplete one there. During an overload, the load
+    /// shedder may reject writes right here. Fails after a protocol error, or too many pings or settings.
     fn receive(&mut self, input: &mut BytesMut) -> Result<(), End> {
         let now_ms = self.thread.now_ms.get();
         self.state.set_last_read(now_ms);
@@ -380,6 +395,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
             });
             return Err(End::Closing);
         }
+        // As in grpc-go, earlier pings stop counting against the client once the server has sent a response.
         if http2.take_has_responded() {
             self.pings.reset_ping_strikes();
         }
@@ -426,6 +442,8 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
 
     /// Writes the output, shuts down the sending side, and reads until the client closes the connection too. The system resets
     /// a connection that is closed with unread data, and the client could lose the last responses.
+    ///
+    /// If the server stops without waiting for its clients, only the input that has already arrived is discarded.
     fn poll_close(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if ready!(self.poll_write(cx)).is_err() {
             return Poll::Ready(());

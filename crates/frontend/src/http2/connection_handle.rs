@@ -135,8 +135,12 @@ impl ConnectionState {
         }
     }
 
-    /// Sends a keep-alive ping to a silent client, and closes the connection if the client does not respond. Also closes it if
-    /// a graceful close takes too long. Takes memory back that others need, and frees the spare memory of an idle connection.
+    /// Runs the periodic checks of a connection, from the thread's tick:
+    ///
+    /// - Wakes the senders whose pause has ended.
+    /// - Closes the connection if a graceful close takes too long.
+    /// - Takes back response memory that other calls need, and frees the spare memory of an idle connection.
+    /// - Pings a silent HTTP/2 client, and closes the connection if it does not respond.
     pub(crate) fn inspect(&self, now_ms: u64, options: &Options, memory: MemoryPressure) {
         self.unsent.wake_if_resumed();
         let closing_since_ms = self.closing_since_ms.get();
@@ -175,6 +179,9 @@ impl ConnectionState {
 
     /// Ends the responses that the client does not read, or reads slowly, as far as others need their memory. Closes the
     /// connection only if ending single streams cannot help.
+    ///
+    /// There are three cases, in this order: the client reads nothing at all; it reads large responses too slowly; it
+    /// reads some streams but leaves others unread.
     fn reclaim_memory(&self, now_ms: u64, options: &Options, memory: MemoryPressure) {
         // Both must run at every inspection, since they record since when a client is slow.
         let slow_for = Duration::from_millis(self.measure_slow_ms(now_ms));
@@ -186,9 +193,10 @@ impl ConnectionState {
         if stalls_in_shortage || stalls_others {
             return self.close("the client stopped reading while response memory was low");
         }
-        // The limit decreases while reads wait, so the clients that are furthest behind come first.
+        // The limit shrinks the longer other calls wait, so the clients that lag the most lose their responses first.
         if memory.slow_limit.is_some_and(|limit| slow_for >= limit) {
             let reason = "large responses are read too slowly while others wait for memory";
+            // The measurement restarts, so that the client's next responses get the full limit again.
             self.paced_ms.set(now_ms);
             if matches!(self.task, Task::Http1(_)) {
                 return self.close(reason);
@@ -247,8 +255,8 @@ impl ConnectionState {
         self.task.wake();
     }
 
-    /// Restarts the timeouts for the ack of a ping and for slow reading. After a pause of this process, the client's frames
-    /// may have arrived and not been read.
+    /// Restarts the timeouts for the ack of a ping and for slow reading. It is for use after a pause of this process,
+    /// during which the client's frames may have arrived without being read.
     pub(crate) fn restart_timeouts(&self, now_ms: u64) {
         let last_read_ms = self.last_read_ms.get();
         let ping_sent_ms = self.ping_sent_ms.get();
@@ -309,7 +317,8 @@ impl ConnectionState {
         wants_flush
     }
 
-    /// Records that only PING acks are to be written. Returns true if the last time was longer ago than an ack may wait.
+    /// Records that only PING acks are to be written. Returns true if that last happened at least `PING_ACK_DELAY_MS`
+    /// ago.
     pub(super) fn is_rare_ping(&self, now_ms: u64) -> bool {
         let is_rare = now_ms >= self.frequent_pings_until_ms.get();
         self.frequent_pings_until_ms.set(now_ms + PING_ACK_DELAY_MS);

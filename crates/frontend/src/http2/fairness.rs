@@ -17,8 +17,9 @@ use crate::connection_info::InputBacklog;
 /// Time without reaching the end of its input after which a connection has a backlog.
 const BACKLOG_TIME: Duration = Duration::from_millis(50);
 
-/// Time with busy connections in which a thread has a backlog. It begins early, since such a backlog only slows writes down. It
-/// ends, since writes are not the cause if that has not helped.
+/// Range of the time for which the queue must have been busy for the whole thread to count as having a backlog. It
+/// starts early, because such a backlog only slows writes down. It ends, because writes are not the cause if slowing
+/// them has not helped.
 const THREAD_BACKLOG_TIME: Range<Duration> = Duration::from_millis(20)..Duration::from_secs(1);
 
 /// Queue of the busy connections of a thread. **Limit:** one entry per connection.
@@ -78,8 +79,11 @@ impl Turns {
         }
     }
 
-    /// Becomes ready when the connection may read, with the amount that it may read. Only a connection that has queued
-    /// up behind other busy ones must wait.
+    /// Becomes ready when the connection may read, with the amount that it may read.
+    ///
+    /// A connection that is not queued may read at once, but only a little if busy connections are taking turns. A
+    /// queued connection waits for a full turn. That turn reports a backlog if this connection, or the thread's queue,
+    /// has been busy for long.
     pub(super) fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<Turn> {
         let Some(waiting) = &mut self.waiting else {
             // The connection is not queued, so its last turn has reached the end of its input.

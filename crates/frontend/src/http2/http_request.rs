@@ -29,7 +29,7 @@ use crate::thread_state::{CALL_BYTES, StreamGuard, ThreadState};
 /// such as curl 7.88, then drop the response.
 const LINGER: Duration = Duration::from_millis(500);
 
-/// Most bytes that a body asks for while the windows are narrow. It asks for no more than it has read.
+/// Most bytes by which a waiting body asks to open the flow-control window.
 const EXPECTED_BYTES_MAX: usize = 64 * 1024;
 
 /// Returns true if an HTTP/2 connection serves other requests than gRPC: it has TLS, and its listener is not only for gRPC.
@@ -54,7 +54,8 @@ pub(super) fn weight(head: &RequestHead) -> usize {
     1 + 2 * (head.path.len() + field_bytes) / CALL_BYTES
 }
 
-/// Answers a request, until the response is complete or the client resets the stream. Without a `guard`, it refuses the request.
+/// Answers a request, until the response is complete or the client resets the stream. `guard` counts the request
+/// towards the limit of open calls. It is `None` if that limit is reached, and the request then gets status 429.
 ///
 /// # Cancel safety
 ///
@@ -68,7 +69,8 @@ pub(super) async fn serve<S: Service>(
     head: Arc<RequestHead>,
 ) {
     let answer = async {
-        // A request that is still arriving must be read, since other streams may wait behind it.
+        // A complete request waits while the client has too many unread responses. A request that is still arriving
+        // must be read at once, since other streams may wait behind it.
         if guard.is_some() && !stream.is_receiving() {
             let mut waiter = None;
             poll_fn(|cx| client.unsent().poll_calls_resumed(cx, &mut waiter)).await;
@@ -82,7 +84,8 @@ pub(super) async fn serve<S: Service>(
         } else {
             error(400, "Bad Request")
         };
-        // A refused request is not charged, and may wait for its client.
+        // Sending may wait long for the client. The header is freed first, because no limit counts it for a refused
+        // request.
         let is_head = head.method == "HEAD";
         drop(head);
         let writer = BodyWriter {
@@ -146,11 +149,13 @@ impl Body for StreamBody {
     type Data = Bytes;
     type Error = StreamClosed;
 
+    /// Returns the next data of the stream. While there is none, asks for a larger flow-control window.
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, StreamClosed>>> {
         let Poll::Ready(data) = self.stream.poll_data(cx) else {
+            // The window may open by as much as has been read so far, so it grows only for a client that really sends.
             self.stream
                 .expect_data(self.read_bytes.min(EXPECTED_BYTES_MAX));
             return Poll::Pending;
@@ -196,7 +201,7 @@ impl BodyWriter<'_> {
             .send(|http2, id| http2.send_header(id, fields, false))?;
         while !is_head && let Some(frame) = body.frame().await {
             let Some(data) = frame.ok().and_then(|frame| frame.into_data().ok()) else {
-                // The client must not take the part that it has for the whole body.
+                // The reset keeps the client from mistaking the part that it has received for the whole body.
                 return self.stream.send(|http2, id| {
                     http2.cancel(id);
                     Ok(())
@@ -228,6 +233,7 @@ impl BodyWriter<'_> {
 
     /// Wraps `data` for sending, without gRPC's prefix. It counts as unsent until it is written.
     fn payload(&self, data: &Bytes) -> SendBuf {
+        // A `SendBuf` can only be made from a gRPC message, so the prefix is added here and skipped below.
         let mut message = MessageBuilder::with_capacity(0);
         message.begin(data.len());
         message.append_shared(data);

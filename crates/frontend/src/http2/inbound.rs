@@ -23,6 +23,8 @@ pub(crate) struct MessageStream {
 }
 
 impl MessageStream {
+    /// Creates the reader. `is_gzip` is true if messages may be compressed, and `permit` reserves the memory of each
+    /// message.
     pub(super) fn new(
         stream: StreamHandle,
         is_gzip: bool,
@@ -52,8 +54,9 @@ impl MessageStream {
         &mut self.permit
     }
 
-    /// Returns the next message, or `None` after the last. Fails if a message is malformed, too large or truncated, if the
-    /// stream is closed, or if the client stops in a message whose memory others wait for.
+    /// Returns the next message, or `None` after the last, and releases its reserved memory. Fails if a message is
+    /// malformed, too large or truncated, if the stream is closed, or if the client stalls mid-message while others
+    /// wait for that memory.
     pub(crate) fn poll_message(
         &mut self,
         cx: &mut Context<'_>,
@@ -72,7 +75,8 @@ impl MessageStream {
         Poll::Ready(message.ok_or(Status::fixed(Code::Unknown, "EOF")))
     }
 
-    /// Reads until a message is complete. Reads no more than its beginning until it has its memory.
+    /// Reads until a message is complete, or returns `None` at the end of the request. Once the prefix has announced
+    /// the message's size, reading continues only after `permit` has reserved that much memory.
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
         loop {
             if let Some(message) = self.reader.next()? {
@@ -96,6 +100,7 @@ impl MessageStream {
                     let missing = length - self.reader.unfinished_bytes();
                     self.stream.expect_data(missing);
                 }
+                // The call stays pending, unless its client has stalled while other requests wait for the memory.
                 return self.permit.poll_refusal(cx).map(Err);
             };
             self.permit.count_piece();
@@ -107,7 +112,8 @@ impl MessageStream {
         }
     }
 
-    /// Returns the status of a request that ends in the middle of a message.
+    /// Returns the status of a request that ends in the middle of a message: `Unknown` for a unary call, otherwise
+    /// `Internal`.
     fn truncated_message_error(&self) -> Status {
         let code = if self.method.kind() == MethodKind::Unary {
             Code::Unknown

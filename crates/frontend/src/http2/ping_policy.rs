@@ -81,7 +81,8 @@ impl PingPolicy {
             && self.settings <= SETTINGS_STRIKES_MAX
     }
 
-    /// Counts a ping, as a strike if it comes too early. Returns `false` if there are too many strikes.
+    /// Counts a ping as a strike if it comes too early; the first ping after a response clears the strikes instead.
+    /// Returns `false` if there are too many strikes.
     fn allows_ping(&mut self, now_ms: u64, has_streams: bool) -> bool {
         let min_ms = if has_streams {
             self.min_ms

@@ -92,6 +92,8 @@ pub(super) fn validate_headers(head: &RequestHead) -> Result<Accepted, Box<Rejec
     }
     let method = match find_method(&head.path) {
         Ok(method) => method,
+        // Quorate's own methods have no `Method` variant. They run as `MaintenanceStatus`, and `Call::insight` tells
+        // them apart.
         Err(_) if InsightMethod::find(&head.path).is_some() => Method::MaintenanceStatus,
         Err(status) => return reject(200, status),
     };
@@ -108,7 +110,8 @@ pub(super) fn validate_headers(head: &RequestHead) -> Result<Accepted, Box<Rejec
     })
 }
 
-/// Returns the client's verified certificate for a call, or `None` if the client has shown none.
+/// Returns the client's verified certificate for a call, or `None` if the client has shown none. The field
+/// `grpcgateway-accept` marks a call that a JSON gateway has forwarded, whose certificate is not the caller's.
 ///
 /// Source: etcd v3.7.1 server/auth/store.go `AuthInfoFromTLS`.
 pub(super) fn certificate(

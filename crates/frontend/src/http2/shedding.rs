@@ -19,7 +19,8 @@ use crate::thread_state::ThreadState;
 /// Method, call and user of a request.
 type Caller = (Method, Call, String);
 
-/// Processes the complete frames in `input`, and responds at once to the writes that `shedder` refuses.
+/// Processes the complete frames in `input`, and responds at once to the writes that `shedder` refuses. A refused write
+/// never becomes a call, so its metrics are counted here.
 pub(super) fn receive(
     http2: &mut Connection<SendBuf>,
     input: &mut BytesMut,
@@ -30,6 +31,7 @@ pub(super) fn receive(
     let status = Status::REQUEST_TOO_MANY_REQUESTS;
     // Requests in a row mostly have the same header, so the caller of the last header is cached.
     let mut cached: Option<(Arc<RequestHead>, Option<Caller>)> = None;
+    // The connection calls this with the header and the body of a request, and refuses the request if it returns true.
     let applies_to = &mut |head: &Arc<RequestHead>, body: &[u8]| {
         if let Some((cached_head, _)) = &cached
             && !Arc::ptr_eq(cached_head, head)

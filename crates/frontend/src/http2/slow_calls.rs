@@ -106,7 +106,8 @@ impl CallDetails {
             }
             Method::KvTxn => {
                 details.request_bytes = 0;
-                // A transaction without a response may have been refused for the size of its decoded form.
+                // Without a response, the request is not decoded: it may have been refused because decoding takes too
+                // much memory.
                 if let Some(response) = response {
                     let txn = pb::TxnRequest::decode(body).ok()?;
                     // Only the branch that was executed counts.

@@ -15,8 +15,8 @@ use crate::send_buffer::ByteBudget;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Number of pings that a peer may acknowledge without any progress before the waiting requests are refused. They may use the
-/// reserve from the first on.
+/// Number of pings that a peer may acknowledge without any progress before the waiting requests are refused. From the
+/// first such ping on, they may use the reserve: extra memory for requests that depend on a slow client.
 const SILENT_PROBES_MAX: u32 = 10;
 
 /// Watches a connection while some of its requests wait for memory.
@@ -40,8 +40,11 @@ impl StallDetector {
         }
     }
 
-    /// Runs a check if it is due, and registers the task for the next one. While the connection is stalled, it pings the peer,
-    /// and escalates the wait policy as pings are acknowledged without any progress.
+    /// Runs a check if it is due, and registers the task for the next one.
+    ///
+    /// While the connection is stalled, it pings the peer. An ack without any other progress shows that the peer is
+    /// alive but holds its data back. The waiting requests may then use the reserve, and after `SILENT_PROBES_MAX` acks
+    /// are refused.
     pub(super) fn poll(
         &mut self,
         cx: &mut Context<'_>,
@@ -73,7 +76,8 @@ impl StallDetector {
         }
     }
 
-    /// Returns true if calls wait for the peer to send or to read, and it has not done so since the last check.
+    /// Returns true if calls wait for the peer to send or to read, and it has not done so since the last check. Stores
+    /// the counts of sent bytes and of received pieces of requests for the next check.
     fn check_is_stalled(&mut self, requests: &RequestQuota, unsent: &ByteBudget) -> bool {
         let awaits_reader = unsent.bytes() > 0
             && (unsent.has_waiting_sender() || unsent.connection_usage().has_waiters());

@@ -5,8 +5,8 @@ use quorate_http2::{Connection, Probe};
 
 use crate::send_buffer::{ByteBudget, SendBuf};
 
-/// Number of checks in a row at which a stream may be blocked. The response to a write gets longer, since its client cannot ask
-/// for it again.
+/// Number of checks in a row at which a stream may be blocked by flow control. The response to a write gets more time,
+/// since its client cannot ask for it again.
 const BLOCKED_CHECKS_MAX: u8 = 5;
 const WRITE_BLOCKED_CHECKS_MAX: u8 = 20;
 
@@ -20,6 +20,9 @@ pub(super) struct UnreadStreams {
 impl UnreadStreams {
     /// Ends the streams that have been blocked for too many checks while other calls wait for them. Returns their number.
     /// `is_memory_awaited` is true if any call of the server waits for the memory of large responses.
+    ///
+    /// A check counts each stream whose flow-control window is exhausted, and sends a ping. The next check runs only
+    /// after the ack, so a stream counts as unread only while the peer is evidently alive.
     pub(super) fn check(
         &self,
         http2: &mut Connection<SendBuf>,
@@ -46,7 +49,7 @@ impl UnreadStreams {
                 unread_bytes += payload.counted_bytes();
             }
         }
-        // With less than half of the bytes in unread streams, the senders wait for responses that are being read.
+        // Ending the unread streams helps waiting senders only if these streams hold at least half of the unsent bytes.
         let unread_blocks_senders = has_waiting_sender && unread_bytes >= unsent.bytes() / 2;
         abort(http2, |blocked_checks, payload| {
             let holds_awaited_memory = is_memory_awaited && payload.keeps_memory();
@@ -64,7 +67,7 @@ fn is_unread(blocked_checks: u8, payload: &SendBuf) -> bool {
     }
 }
 
-/// Ends the streams with large responses, but for those to writes. Returns their number.
+/// Ends the streams with large responses, except for responses to writes. Returns their number.
 pub(super) fn abort_large_reads(http2: &mut Connection<SendBuf>) -> usize {
     abort(http2, |_, payload| {
         payload.keeps_memory() && !payload.is_of_write()

@@ -80,6 +80,7 @@ impl MaintenanceMetrics {
         self.defragmenting.get() > 0
     }
 
+    /// Writes the histograms, and the number of defragmentations in progress.
     pub(super) fn write(&self, text: &mut TextEncoder) {
         for (name, histogram) in [
             ("etcd_mvcc_hash_duration_seconds", &self.hash),

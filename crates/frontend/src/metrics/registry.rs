@@ -123,7 +123,7 @@ impl Registry {
         text
     }
 
-    /// Returns all metrics as text, for the server's own use.
+    /// Returns all metrics as text without counting a scrape, for the server's own use.
     #[doc(hidden)]
     pub fn render(&self) -> String {
         let scrapes = self.scrapes.load(Ordering::Relaxed);
@@ -140,6 +140,7 @@ impl Registry {
         for source in &self.sources {
             source(&mut text);
         }
+        // Placeholders are zeros for the etcd metrics that no other source writes.
         quorate_metrics::write_placeholders(&mut text);
         text.etcd_metric("promhttp_metric_handler_requests_in_flight")
             .sample(&[], 1);

@@ -225,7 +225,7 @@ impl ThreadMetrics {
     }
 
     /// Records the duration of a call if the option `times_calls` is set. Returns the duration if the call is slow or
-    /// all calls are reported.
+    /// all calls are reported. `coarse_ms` is the current time on the thread's coarse clock.
     pub(crate) fn call_ended(
         &self,
         method: Method,
@@ -275,8 +275,9 @@ impl ThreadMetrics {
         self.requests[op][usize::from(was_accepted)].record_duration(took);
     }
 
-    /// Records a read from the store: the duration of the whole call, its number of ranges, and whether it counts as a
-    /// transaction. Returns true if it was slow.
+    /// Records a read from the store. `took` is the duration of the whole call, `ranges` adds to
+    /// `etcd_mvcc_range_total`, and `is_txn` says whether it counts in `etcd_mvcc_txn_total`. Returns true if the read
+    /// was slow.
     #[doc(hidden)]
     pub fn record_read(
         &self,
@@ -334,7 +335,8 @@ impl ThreadMetrics {
         }
     }
 
-    /// Counts a call by the API version of its client.
+    /// Counts a unary call or a stream by the API version of its client. Once there are `API_VERSIONS_MAX` versions,
+    /// new ones count as `unknown`.
     #[doc(hidden)]
     pub fn client_request(&self, is_stream: bool, version: &ClientApiVersion) {
         let name = match version {

@@ -34,6 +34,7 @@ impl V2StoreCounters {
         }
     }
 
+    /// Writes the counters of reads and of writes, by action.
     pub(super) fn write(&self, text: &mut TextEncoder) {
         text.etcd_metric("etcd_debugging_store_reads_total");
         for (action, count) in ["get", "getRecursive"].into_iter().zip(&self.reads) {

@@ -130,6 +130,8 @@ impl Buf for SendBuf {
         bytes
     }
 
+    /// Drops the first `count` bytes and records them as sent, which shows that the client is reading. They stay
+    /// counted in the budget until the whole payload is dropped.
     fn advance(&mut self, mut count: usize) {
         assert!(count <= self.remaining, "cannot advance past the end");
         self.remaining -= count;

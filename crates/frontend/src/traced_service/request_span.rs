@@ -73,6 +73,9 @@ impl RequestSpan {
     }
 
     /// Ends the span with the result of the request. The span of an invalid request is discarded.
+    ///
+    /// A write that was not applied records its error. A write that was applied gets the event "Receive raft result"
+    /// instead, even if applying it has failed. A read records neither.
     pub(super) fn finish(mut self, result: &Result<Message, Status>) {
         let is_proposed = self.is_write && self.is_accepted;
         if let Err(status) = result {
@@ -89,7 +92,7 @@ impl RequestSpan {
             return;
         }
         self.span.add_event("Receive raft result");
-        // The member chooses the id if the request has none.
+        // The member chooses the lease id if the request has none, so the id is taken from the response.
         if self.method == Method::LeaseGrant
             && let Ok(response) = result
         {

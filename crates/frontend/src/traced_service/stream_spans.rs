@@ -77,6 +77,7 @@ impl StreamSpans {
                 }
             }
             Some(RequestUnion::CancelRequest(cancel)) => {
+                // Dropping a span ends it.
                 self.watchers.remove(&cancel.watch_id);
             }
             _ => {}
@@ -88,8 +89,8 @@ impl StreamSpans {
         if self.method == Method::LeaseKeepAlive {
             self.requests.pop_front();
         }
-        // The responses of a stream are only decoded while a watcher is being created. A later part of a large
-        // response has no length prefix.
+        // The responses of a stream are only decoded while a watcher is being created. A count of 0 marks a later part
+        // of a large response, which has no length prefix and cannot be decoded alone.
         if self.responses == self.creations || message.count() == 0 {
             return;
         }

@@ -32,12 +32,14 @@ impl<S: Service, T> Connection<S, T> {
         let http = self.http.clone();
         let thread = self.thread.clone();
         let client = ClientConnection::for_stream(self.client.clone(), self.requests.clone());
+        // Without a guard, the server has too many calls, and `serve` refuses the request.
         let guard = thread.begin_stream(http_request::weight(&head), self.calls.len());
         let request = http_request::serve(http, thread, guard, client, stream, head);
         self.calls.push(RunningCall::Http(Box::pin(request)));
     }
 
     /// Starts a gRPC call, or rejects it: for an invalid header, too many calls, or a bidirectional stream during a shutdown.
+    /// A unary call that can be answered at once ends here; any other call is added to `self.calls`.
     fn start_grpc(&mut self, cx: &mut Context<'_>, stream: StreamHandle, head: &RequestHead) {
         let accepted = match validate_headers(head) {
             Ok(accepted) => accepted,
@@ -58,6 +60,7 @@ impl<S: Service, T> Connection<S, T> {
         let content_type = accepted.content_type;
         let mut response =
             ResponseWriter::new(stream.clone(), content_type, method, thread.clone());
+        // The guard counts one call towards the server's limit. A connection with many calls is refused first.
         let Some(guard) = thread.begin_stream(1, self.calls.len()) else {
             return response.finish(Err(self.requests.refuse(TOO_MANY_CALLS)));
         };
@@ -78,6 +81,7 @@ impl<S: Service, T> Connection<S, T> {
         call.set_grpc(deadline_ms.map(|ms| thread.clock.instant_of(ms)), is_unary);
         call.certificate = certificate(&self.client.info, head);
         call.trace = TraceHeaders::of(head);
+        // Responses of Quorate's own services, which are mostly statistics, do not count as client traffic.
         call.insight = InsightMethod::find(&head.path);
         response.is_report = call.insight.is_some();
         call.note_library(|| head.get("user-agent").map(|value| &value[..]));

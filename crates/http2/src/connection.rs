@@ -79,13 +79,14 @@ pub struct Connection<B> {
     last_reset_id: u32,
     /// Requests that `accept` has not returned yet, in the order of their ids.
     requests: VecDeque<(StreamId, Arc<RequestHead>)>,
-    /// Ids of streams with data that shares memory with an input buffer, once for each piece.
+    /// Ids of streams with data that shares memory with an input buffer, once for each piece. A piece is an entry in a
+    /// stream's queue of received data.
     borrowing: Vec<u32>,
     /// Number of unread pieces of data on all streams.
     unread: usize,
     /// Size of these pieces, in bytes.
     unread_bytes: usize,
-    /// True while so much is unread that the streams have narrow windows.
+    /// True while so much is unread that the receive windows of the streams are reduced to 1 KiB ("narrow").
     is_narrow: bool,
     /// Bytes that may still exceed the windows of their streams, because the peer sent them before these became narrow.
     grace_bytes: u32,
@@ -100,6 +101,7 @@ pub struct Connection<B> {
     send_queue: VecDeque<u32>,
     output: Output<B>,
     /// Bytes of control frames received since the last call of `output`, plus at most the length of the output at that time.
+    /// If it exceeds the flood limit, the connection ends.
     control_bytes: usize,
     control: ControlFrames,
     probes_sent: u64,
@@ -209,6 +211,7 @@ impl<B: Buf> Connection<B> {
         }
         for id in self.borrowing.drain(..) {
             if let Some(stream) = self.streams.get_mut(id) {
+                // Only the newest `borrowed` pieces of the stream still share memory with an input buffer.
                 let borrowed = std::mem::take(&mut stream.borrowed);
                 for data in stream.received.iter_mut_rev().take(borrowed) {
                     *data = Bytes::copy_from_slice(data);
@@ -217,7 +220,8 @@ impl<B: Buf> Connection<B> {
         }
     }
 
-    /// Returns the next data of a request, or `None` when it is complete.
+    /// Returns the next data of a request, or `None` when it is complete. Reading reopens the stream's receive window,
+    /// so it may add a WINDOW_UPDATE frame to the output.
     ///
     /// # Errors
     ///
@@ -279,9 +283,12 @@ impl<B: Buf> Connection<B> {
         self.last_served_id.is_some() && self.streams.is_empty() && self.output.is_empty()
     }
 
-    /// Moves queued response data to the output as far as the limits allow, and returns the bytes to write to the socket.
+    /// Moves queued response data to the output as far as the limits allow, and returns the bytes to write to the
+    /// socket. Also shrinks or restores the receive windows of the streams, depending on how much request data is
+    /// unread.
     pub fn output(&mut self) -> &mut Output<B> {
-        // The responses to control frames cannot be longer than the whole output.
+        // Only control frames whose responses are still unwritten count as a flood, and those are at most the whole
+        // output.
         self.control_bytes = self.control_bytes.min(self.output.len());
         self.limit_unread_data();
         self.send_queued();
@@ -319,6 +326,7 @@ impl<B: Buf> Connection<B> {
     pub fn shut_down(&mut self) {
         if !self.is_draining {
             self.is_draining = true;
+            // The largest window is also the largest stream id, so this GOAWAY frame excludes no stream.
             self.send_goaway(WINDOW_MAX_BYTES, ErrorCode::NO_ERROR, b"");
             self.output.push_frame(kind::PING, 0, 0, &LAST_PING);
         }
@@ -375,7 +383,7 @@ impl<B: Buf> Connection<B> {
     fn reset_stream(&mut self, id: u32, code: ErrorCode) {
         self.output
             .push_frame(kind::RST_STREAM, 0, id, &code.0.to_be_bytes());
-        // A reset for an error counts towards the peer's limit of control frames.
+        // A reset for an error counts towards the flood limit, since the peer could provoke any number of them.
         if code != ErrorCode::NO_ERROR && code != ErrorCode::CANCEL {
             self.control_bytes += HEADER_BYTES;
         }

@@ -165,6 +165,8 @@ impl<B> Output<B> {
         if self.is_empty() {
             return;
         }
+        // The payload is attached to the last piece, and so is dropped when that is written. If `tail` has bytes, or
+        // the last piece already holds a payload, `tail` becomes a new piece for it.
         match self.pieces.back_mut() {
             Some(last) if self.tail.is_empty() && last.payload.is_none() => {
                 last.payload = Some(payload);
@@ -176,6 +178,7 @@ impl<B> Output<B> {
         }
     }
 
+    /// Appends the header of a frame whose payload has `len` bytes, and marks the output as urgent.
     fn push_frame_header(&mut self, kind: u8, flags: u8, stream_id: u32, len: usize) {
         let header = FrameHeader {
             len,
@@ -187,6 +190,7 @@ impl<B> Output<B> {
         self.is_urgent = true;
     }
 
+    /// Appends a copy of `bytes` to `tail`.
     fn push_copied(&mut self, bytes: &[u8]) {
         if self.tail.capacity() == 0 {
             self.tail.reserve(TAIL_BYTES);

@@ -38,6 +38,8 @@ pub(crate) struct Stream<B> {
 }
 
 impl<B> Stream<B> {
+    /// Creates a stream with a receive window of `window_bytes`, on which the peer allows `send_window` bytes to be
+    /// sent.
     pub(crate) fn new(window_bytes: u32, send_window: i64) -> Self {
         Self {
             received: Queue::new(),

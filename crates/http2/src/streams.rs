@@ -82,7 +82,8 @@ impl<S> Streams<S> {
 
     /// Returns the index of the entry with this id, which may be the gap of a closed stream.
     fn position(&self, id: u32) -> Option<usize> {
-        // Clients use every odd number, so a recent stream is found without a search.
+        // Clients use consecutive odd ids, so the distance from the last id gives the position unless gaps were
+        // removed.
         let (last_id, _) = self.entries.back()?;
         let from_end = usize::try_from(last_id.checked_sub(id)? / 2).ok()?;
         if let Some(guess) = (self.entries.len() - 1).checked_sub(from_end) {

@@ -160,7 +160,8 @@ impl BdpEstimator {
     }
 
     /// Handles the ack of the measuring ping. Returns a larger window size if at least a third of the window arrived during
-    /// the round trip and the window can still grow. Up to half of it may have been used before the ping.
+    /// the round trip and the window can still grow. A third suffices, because up to half of the window may already
+    /// have been used before the ping was sent.
     pub(crate) fn finish(&mut self) -> Option<u32> {
         let sample = self.sample.take()?;
         if sample < self.window / 3 {

@@ -53,7 +53,8 @@ impl<B: Buf> Connection<B> {
         })
     }
 
-    /// Resets a stream and drops its unsent data. Unlike after [`Connection::cancel`], etcd's clients resume a watch.
+    /// Resets a stream with `INTERNAL_ERROR` and drops its unsent data. etcd's clients then resume a watch, which they
+    /// do not after [`Connection::cancel`].
     pub fn abort(&mut self, id: StreamId) {
         if self.streams.contains(id.0) {
             self.reset_stream(id.0, ErrorCode::INTERNAL_ERROR);

@@ -70,7 +70,7 @@ impl<B: Buf> Connection<B> {
         let Some(mut block) = self.header_block.take() else {
             return Err(Error::protocol("CONTINUATION without HEADERS"));
         };
-        // Empty frames count too. Otherwise a peer could send them forever.
+        // Each frame counts towards the flood limit. Otherwise a peer could send empty ones forever.
         self.control_bytes += HEADER_BYTES;
         block.bytes.extend_from_slice(payload);
         if block.bytes.len() > HEADER_BLOCK_MAX_BYTES {
@@ -83,7 +83,8 @@ impl<B: Buf> Connection<B> {
         Ok(())
     }
 
-    /// Handles a complete header block: a request or its trailers.
+    /// Handles a complete header block: a request, or the trailers of a stream that was opened before. `is_end` is true
+    /// if the block ends its stream.
     fn finish_headers(&mut self, id: u32, is_end: bool, block: &[u8]) -> Result<(), Error> {
         if id <= self.last_stream_id {
             let (fields, _) = self.decode_fields(block)?;
@@ -102,7 +103,8 @@ impl<B: Buf> Connection<B> {
         decoded.map_err(|_| Error::compression("a header block that cannot be decoded"))
     }
 
-    /// Decodes the header of a request, or finds it in the cache. The inner error concerns only this request.
+    /// Decodes the header of a request, or finds it in the cache. The outer error ends the connection; the inner one
+    /// rejects only this request.
     pub(super) fn decode_request(
         &mut self,
         block: &[u8],
@@ -148,6 +150,7 @@ impl<B: Buf> Connection<B> {
         let head = match head {
             Ok(head) => head,
             Err(Rejection::TooLong) => {
+                // The response with status 431 needs an open stream, and closes it again.
                 self.streams.push(id, stream);
                 return self.reject_large_header_list(id);
             }
@@ -165,6 +168,7 @@ impl<B: Buf> Connection<B> {
     /// Responds with status 431 to a request whose header is too long. Source: RFC 6585 section 5.
     fn reject_large_header_list(&mut self, id: u32) {
         let fields = [(":status", &b"431"[..])].into_iter();
+        // The response counts towards the flood limit, since the peer could provoke any number of them.
         self.control_bytes += HEADER_BYTES;
         // This cannot fail, since the caller has just opened the stream.
         let _ = self.send_header(StreamId(id), fields, true);
@@ -177,6 +181,7 @@ impl<B: Buf> Connection<B> {
             if self.is_closed_for_peer(id) {
                 return Err(Error::protocol("a header for a stream that is closed"));
             }
+            // The peer may have sent the block before it learned that this side has reset or ignored the stream.
             return Ok(());
         };
         let is_body_incomplete = stream.body_left.is_some_and(|left| left > 0);

@@ -37,6 +37,7 @@ const COALESCED_BYTES_MAX: usize = 1_024;
 
 impl<B: Buf> Connection<B> {
     /// Consumes the client's preface and all complete frames in `input`, and handles them. Stops at the first error.
+    /// With a `refusal`, a request that `input` has completely may be refused before it becomes a stream.
     pub(super) fn receive_frames(
         &mut self,
         input: &mut BytesMut,
@@ -139,6 +140,8 @@ impl<B: Buf> Connection<B> {
     }
 
     /// Handles a DATA frame: counts it against the receive windows, removes the padding and queues the rest for its request.
+    /// Resets the stream if the frame breaks one of its limits. May also start to measure whether the windows should
+    /// grow.
     fn receive_data(&mut self, header: FrameHeader, payload: Bytes) -> Result<(), Error> {
         let id = header.stream_id;
         self.check_is_opened(id)?;
@@ -148,9 +151,11 @@ impl<B: Buf> Connection<B> {
         let data = payload.slice_ref(strip_padding(header, &payload)?);
         let is_end = header.has(flag::END_STREAM);
         if data.is_empty() && !is_end {
+            // An empty frame uses up no window, so it counts towards the flood limit instead.
             self.control_bytes += HEADER_BYTES;
         }
         let Some(stream) = self.streams.get_mut(id) else {
+            // The frame is dropped silently if the peer cannot know yet that the stream is closed.
             if self.is_closed_for_peer(id) {
                 self.reset_stream(id, ErrorCode::STREAM_CLOSED);
             }
@@ -180,7 +185,8 @@ impl<B: Buf> Connection<B> {
         if let Some(increment) = increment {
             self.send_window_update(id, increment);
         }
-        // By the time the ping arrives, the client has sent the rest of the stream's window.
+        // The measurement starts early: by the time its ping arrives, the client has sent the rest of the stream's
+        // window.
         let is_quarter_used = window_left < i64::from(self.initial_stream_window() / 4 * 3);
         if is_quarter_used {
             self.measure_path(payload_len);
@@ -188,14 +194,16 @@ impl<B: Buf> Connection<B> {
         Ok(())
     }
 
-    /// Begins to measure the path with a frame of `bytes`, unless that is under way or the windows cannot grow.
+    /// Sends a ping to measure the bandwidth-delay product, starting with a frame of `bytes`. Does nothing if a
+    /// measurement is under way or the windows cannot grow.
     fn measure_path(&mut self, bytes: u32) {
         if self.bdp_estimator.begin(bytes) {
             self.output.push_frame(kind::PING, 0, 0, &BDP_PING);
         }
     }
 
-    /// Counts received data against the connection's window, and gives it back at once. Fails if it exceeds the window.
+    /// Counts received data against the connection's window, and gives it back at once, so that an unread stream stalls
+    /// no other. Fails if the data exceeds the window.
     pub(super) fn receive_into_connection_window(&mut self, bytes: u32) -> Result<(), Error> {
         if !self.window.receive(bytes) {
             return Err(Error::flow_control(
@@ -205,7 +213,8 @@ impl<B: Buf> Connection<B> {
         self.bdp_estimator.receive(bytes);
         if let Some(increment) = self.window.release(bytes) {
             self.send_window_update(0, increment);
-            // Many short requests fill this window, although none of them fills that of its stream.
+            // The path is measured here too, because many short requests can fill this window without filling any
+            // stream's.
             self.measure_path(bytes);
         }
         Ok(())
@@ -232,7 +241,7 @@ impl<B: Buf> Connection<B> {
             let id = u16::from_be_bytes([id_high, id_low]);
             self.apply_setting(id, u32::from_be_bytes(value))?;
         }
-        // Only the last value of a frame counts, since each change visits all streams.
+        // A change of the initial window size must visit all streams, so only the frame's last value is applied.
         let change = i64::from(self.peer_stream_window) - i64::from(old_window);
         if change != 0 {
             // Visiting the streams is work that counts towards the peer's limit of control frames.
@@ -282,8 +291,9 @@ impl<B: Buf> Connection<B> {
         Ok(())
     }
 
-    /// Acknowledges a ping of the peer. The ack of a measuring ping may grow the windows, and that of a shutdown's ping sends
-    /// the last GOAWAY frame.
+    /// Acknowledges a ping of the peer, or handles the ack of one of this side's pings, which its payload identifies.
+    /// The ack of a bandwidth measurement may grow the windows, that of a probe is counted, and that of a graceful
+    /// shutdown sends the last GOAWAY frame.
     fn receive_ping(&mut self, header: FrameHeader, payload: &[u8]) -> Result<(), Error> {
         if header.stream_id != 0 {
             return Err(Error::protocol("PING on a stream"));
@@ -307,7 +317,8 @@ impl<B: Buf> Connection<B> {
         Ok(())
     }
 
-    /// Grows the receive windows of the connection and of all streams, as far as the shared budget allows.
+    /// Grows the receive windows of the connection and of all streams to `wanted` bytes, as far as the shared budget
+    /// allows.
     fn grow_windows(&mut self, wanted: u32) {
         let increment = wanted.saturating_sub(self.window.size());
         let granted = self.config.window_budget.take(increment);
@@ -355,8 +366,10 @@ impl<B: Buf> Connection<B> {
         Ok(())
     }
 
-    /// Handles a RST_STREAM frame: removes the stream. Their number has no limit, since a request that is reset before it is
-    /// accepted costs less than one that is served. A client whose calls time out during a pause of the server sends thousands.
+    /// Handles a RST_STREAM frame: removes the stream.
+    ///
+    /// Resets do not count towards the flood limit. A request that is reset before it is accepted costs less than one
+    /// that is served, and a client whose calls time out during a pause of the server sends thousands.
     fn receive_reset(&mut self, header: FrameHeader, payload: &[u8]) -> Result<(), Error> {
         if payload.len() != 4 {
             return Err(Error::frame_size("RST_STREAM must be four bytes"));
@@ -385,6 +398,9 @@ impl<B: Buf> Connection<B> {
 
 /// Counts a DATA frame against its stream's window and content length, and records the end of the request. Returns the code
 /// with which to reset the stream if the frame breaks a limit or comes after the end.
+///
+/// `payload_len` includes the padding, and `data_len` does not. `grace_bytes` is the connection's remaining allowance
+/// for frames that exceed their stream's window because this side has just reduced it.
 fn count_data<B>(
     stream: &mut Stream<B>,
     grace_bytes: &mut u32,
@@ -428,6 +444,7 @@ fn push_data<B>(stream: &mut Stream<B>, data: Bytes) -> bool {
         }
         _ => {
             stream.received.push_back(data);
+            // The new entry shares memory with the input buffer until `detach_unread_data` copies it.
             stream.borrowed += 1;
             true
         }

@@ -37,8 +37,9 @@ impl<'a> ActiveRefusal<'a> {
 }
 
 impl<B: Buf> Connection<B> {
-    /// Handles the frame whose payload is at the beginning of `input`, if it begins a short request: refuses the request,
-    /// or opens its stream. Returns false, and leaves `input` as it is, for all other frames.
+    /// Handles the frame whose payload is at the beginning of `input`, if it begins a short request: one whose HEADERS
+    /// frame and only DATA frame are both in `input`. Either refuses the request and consumes both frames, or opens its
+    /// stream and leaves the DATA frame in `input`. Returns false, and leaves `input` as it is, for all other frames.
     pub(super) fn receive_short_request(
         &mut self,
         header: FrameHeader,
@@ -54,7 +55,8 @@ impl<B: Buf> Connection<B> {
         let body_len = body.len();
         let head = self.decode_request(&input[..header.len])?;
         let is_refused = match &head {
-            // Only a stream checks a body against its `content-length`.
+            // A request with a `content-length` is never refused here, because only a stream checks the body against
+            // it.
             Ok(head) if head.content_length.is_none() => (refusal.rule.applies_to)(head, body),
             _ => false,
         };
@@ -67,6 +69,7 @@ impl<B: Buf> Connection<B> {
             self.receive_into_connection_window(body_len)?;
             self.send_refusal(id, refusal.rule.response, &mut refusal.block);
         } else {
+            // Opening the stream may send an error response, which also changes the encoder's table.
             refusal.block.clear();
             self.open_stream(id, false, head);
         }
@@ -75,7 +78,8 @@ impl<B: Buf> Connection<B> {
 
     /// Sends `response` as a header that ends the stream. `block` caches its encoding between calls, and is empty at first.
     fn send_refusal(&mut self, id: u32, response: &[(&str, &[u8])], block: &mut Vec<u8>) {
-        // With one byte for each field the block only refers to the table, so it can be repeated.
+        // A block with one byte for each field has only table indexes, and can be reused. Any other block may add to
+        // the table.
         if block.len() != response.len() {
             block.clear();
             self.encoder.encode(response.iter().copied(), block);

@@ -51,6 +51,7 @@ impl<B: Buf> Connection<B> {
                 .output
                 .push_frame_from(kind::DATA, 0, id.0, &mut payload, len);
             if is_shared {
+                // The frame shares the payload's memory, so the payload must live until the frame is written.
                 self.output.keep(payload);
             }
         } else if len > 0 {
@@ -70,6 +71,7 @@ impl<B: Buf> Connection<B> {
         id: StreamId,
         fields: impl Iterator<Item = (&'static str, &'a [u8])>,
     ) -> Result<(), StreamClosed> {
+        // If this sends the stream's remaining data, the trailers can follow at once and need not be copied.
         self.send_queued();
         let stream = self.streams.get_mut(id.0).ok_or(StreamClosed)?;
         if stream.unsent.is_empty() {
@@ -194,6 +196,7 @@ impl<B: Buf> Connection<B> {
         if len == 0 {
             return;
         }
+        // The stream makes progress, so it no longer counts as blocked by its reader.
         stream.blocked_checks = 0;
         stream.is_shared |= self.output.push_frame_from(kind::DATA, 0, id, payload, len);
         if !payload.has_remaining() {

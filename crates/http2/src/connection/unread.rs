@@ -43,7 +43,8 @@ impl<B: Buf> Connection<B> {
         }
     }
 
-    /// Makes the windows of the streams narrow if too much is unread, and wide again if little is.
+    /// Makes the windows of the streams narrow if more than the connection's window is unread, and wide again once at
+    /// most a quarter of it is.
     pub(super) fn limit_unread_data(&mut self) {
         let divisor = if self.is_narrow { WIDEN_DIVISOR } else { 1 };
         let is_narrow = self.unread_bytes > self.window.size() as usize / divisor;
@@ -52,13 +53,14 @@ impl<B: Buf> Connection<B> {
         }
         self.is_narrow = is_narrow;
         if is_narrow {
-            // One window of the connection may be on its way. Some peers also send data that they have queued before.
+            // Data that the peer sent under the wide windows must still be accepted. One window of the connection may
+            // be in flight, and some peers also send data that they have already queued.
             self.grace_bytes = self.window.size().saturating_mul(2);
         }
         self.resize_stream_windows();
     }
 
-    /// Gives all streams the window of a new stream, and tells the peer.
+    /// Gives all streams the window of a new stream, and tells the peer with a SETTINGS frame.
     pub(super) fn resize_stream_windows(&mut self) {
         let window = self.initial_stream_window();
         let id = INITIAL_WINDOW_SIZE.to_be_bytes();
@@ -67,7 +69,8 @@ impl<B: Buf> Connection<B> {
         let mut updates = Vec::new();
         for (id, stream) in self.streams.iter_mut() {
             stream.window.resize(window);
-            // Data that was too little for an update of the wide window may fill the narrow one.
+            // Bytes that were read but too few for a WINDOW_UPDATE of the wide window may use up the narrow one, so
+            // they are announced now.
             if !stream.is_request_complete
                 && let Some(increment) = stream.window.release(0)
             {

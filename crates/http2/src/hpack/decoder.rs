@@ -77,7 +77,8 @@ impl Decoder {
     }
 
     /// Decodes the field at the start of `block`, whose first byte is `first`. Returns it with the remaining bytes, or
-    /// `None` if it is malformed.
+    /// `None` if it is malformed. Adds the field to the table if it asks for that. `string_max` limits the decoded
+    /// length of a Huffman-coded name or value.
     fn decode_field<'a>(
         &mut self,
         first: u8,

@@ -42,7 +42,8 @@ impl Encoder {
         }
     }
 
-    /// Appends a header block with these fields. Long values are not stored in the table, since they rarely repeat.
+    /// Appends a header block with these fields, after announcing a pending change of the table size. Long values are
+    /// not stored in the table, since they rarely repeat.
     pub(crate) fn encode<'n, 'v>(
         &mut self,
         fields: impl Iterator<Item = (&'n str, &'v [u8])>,

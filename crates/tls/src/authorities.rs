@@ -109,6 +109,7 @@ impl Authorities {
 }
 
 /// Parses all certificates of a file. Fails if there is none, or if a block may be meant as an authority and cannot be read.
+/// Keys and revocation lists are skipped with a warning.
 ///
 /// Source: etcd v3.7.1 client/pkg/tlsutil/tlsutil.go `NewCertPool`, for which labels do not count. Differs from etcd, which fails
 /// for a key or a revocation list in the file.

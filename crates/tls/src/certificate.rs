@@ -148,8 +148,8 @@ impl Certificate {
         self.signature.insecure_scheme()
     }
 
-    /// Returns true if this certificate may issue others. One before version 3 has no extension that says so, and may
-    /// only if it is a trusted authority (`is_trusted`).
+    /// Returns true if this certificate may issue others. A certificate before X.509 version 3 has no extension that
+    /// says so, and may issue only if it is a trusted authority (`is_trusted`).
     pub(crate) fn may_issue(&self, is_trusted: bool) -> bool {
         let is_authority = self.extensions.is_authority || (is_trusted && !self.is_version_3);
         is_authority && !self.extensions.forbids_signing

@@ -61,7 +61,8 @@ pub fn check_cipher_suites(names: &[String]) -> Result<(), Error> {
 }
 
 /// Returns a provider with the named cipher suites of TLS 1.2, or with all if there are no names. As in Go, the suites
-/// of TLS 1.3 are always enabled.
+/// of TLS 1.3 and Go's key exchange groups are always enabled. Fails if a name is unknown, or if `rustls` supports
+/// none of the named suites.
 pub(crate) fn provider(names: &[String]) -> Result<Arc<CryptoProvider>, Error> {
     let mut provider = default_provider();
     provider.kx_groups.extend(further_groups());

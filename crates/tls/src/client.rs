@@ -70,6 +70,7 @@ impl ClientTls {
         else {
             return Err(timed_out());
         };
+        // If the verifier has rejected the certificate, its reason says more than the error of `rustls`.
         match rejection {
             Some(reason) => Err(io::Error::new(io::ErrorKind::InvalidData, reason.text)),
             None => connected,
@@ -87,8 +88,8 @@ struct Config {
 impl Config {
     /// Returns the configuration and the server name for a connection to `host`.
     ///
-    /// `rustls` rejects some names that resolvers and Go accept, such as `etcd.0`. It then gets an address, for which it sends no
-    /// name, and the verifier gets the host.
+    /// `rustls` rejects some names that resolvers and Go accept, such as `etcd.0`. For those, `rustls` is given a dummy
+    /// IP address, for which it sends no server name, and a separate verifier checks the certificate against `host`.
     fn for_host(&self, host: &str) -> (Arc<ClientConfig>, ServerName<'static>) {
         if let Ok(name) = ServerName::try_from(host.to_owned()) {
             return (Arc::clone(&self.rustls), name);

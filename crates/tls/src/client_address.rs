@@ -12,7 +12,8 @@ use crate::options::go_list;
 /// Largest number of names of one certificate that are resolved at once.
 const LOOKUPS_MAX: usize = 16;
 
-/// Lookups of one listener. A client that gives up during a slow one is accepted at its next attempt.
+/// DNS lookups of one listener. A slow lookup continues after its client has given up, so the client's next attempt can
+/// succeed.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientLookups {
     hosts: SharedLookups<SocketAddr>,
@@ -52,6 +53,8 @@ pub(crate) async fn verify_address(
     if names.is_empty() {
         return Ok(());
     }
+    // The reverse lookup of the address and the forward lookups of the names run concurrently, and the first match
+    // wins.
     let mut lookups = JoinSet::new();
     lookups.spawn(has_reverse_name(dns.clone(), names.clone(), address));
     // A wildcard can match only through the reverse lookup.

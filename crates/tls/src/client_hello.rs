@@ -41,6 +41,7 @@ pub(crate) async fn read_hello<IO: AsyncRead + AsyncWrite + Unpin>(
         }
         Err(error) => error,
     };
+    // `rustls` does not say which name it has rejected, so the name is searched for in the recorded bytes.
     let cause = error.get_ref().and_then(|inner| inner.downcast_ref());
     if cause != Some(&rustls::Error::from(ServerNameMustContainOneHostName)) {
         return Err(error);

@@ -41,8 +41,8 @@ impl Files {
         &self.0[path]
     }
 
-    /// Returns all PEM blocks of a file, and warns about those that are commented out. The caller uses each block, rejects it, or
-    /// warns about it.
+    /// Returns all PEM blocks of a file, and warns about those that are commented out. The caller must not ignore a
+    /// block silently: it uses it, rejects it, or warns about it.
     pub(crate) fn blocks(&self, path: &Path) -> Result<Vec<Block>, Error> {
         let file = pem::read(self.bytes(path));
         let file = file.map_err(|error| Error::of_file(path, error.to_string()))?;
@@ -93,7 +93,8 @@ pub(crate) fn malformed(path: &Path, block: &Block, error: &Malformed) -> Error 
     Error::of_file(path, reason)
 }
 
-/// Returns the error for a file whose `blocks` include no certificate.
+/// Returns the error for a file whose `blocks` include no usable certificate. The text says what the file has instead,
+/// such as a certificate under another label, or a key.
 pub(crate) fn no_certificate(path: &Path, blocks: &[Block]) -> Error {
     if let Some(block) = blocks.iter().find(|block| block.is_certificate()) {
         return unreadable(path, block, "CERTIFICATE");

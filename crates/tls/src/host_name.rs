@@ -20,6 +20,7 @@ pub(crate) fn verify_host(certificate: &Certificate, host: &str) -> Result<(), S
     if is_valid {
         return Ok(());
     }
+    // The rest only chooses the text of the error.
     let names: Vec<String> = match address {
         Some(_) => names.addresses().iter().map(IpAddr::to_string).collect(),
         None => names.dns_names.clone(),

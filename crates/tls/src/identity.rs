@@ -23,8 +23,9 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    /// Parses the certificate chain and the private key from their files, which can be the same. Fails if no
-    /// certificate belongs to the key.
+    /// Parses the certificate chain and the private key from their files, which can be the same. The leaf is the
+    /// certificate that belongs to the key, wherever it is in the file. Fails if there is none, or if its key cannot
+    /// sign a handshake.
     pub(crate) fn new(files: &Files, cert_file: &Path, key_file: &Path) -> Result<Self, Error> {
         let key = private_key(files, key_file)?;
         let blocks = certificate_blocks(files, cert_file)?;
@@ -46,8 +47,9 @@ impl Identity {
         let leaf = certificates
             .iter()
             .position(|certificate| certificate.key.bits == public_key.bits);
-        // A rejected certificate is an error if it may be the leaf, or is not even well-formed. As in Go, an issuer that only Go's
-        // rules reject is sent all the same, since other clients may accept it.
+        // A certificate that failed to parse is an error if it may be the leaf, or is not even well-formed DER.
+        // Otherwise it is an issuer that only breaks Go's rules. Go sends such an issuer anyway, and other clients may
+        // accept it.
         for (error, der) in &rejected {
             if leaf.is_none() || !is_whole(der) {
                 return Err(error.clone());
@@ -89,7 +91,8 @@ impl Identity {
     }
 }
 
-/// Returns the blocks with certificates, of which there is at least one. The file may also hold the key.
+/// Returns the certificate blocks of a file, and fails if there is none. The file may also hold the key; any other
+/// block is skipped with a warning.
 fn certificate_blocks(files: &Files, path: &Path) -> Result<Vec<Block>, Error> {
     let blocks = files.blocks(path)?.into_iter();
     let (certificates, others): (Vec<_>, Vec<_>) =

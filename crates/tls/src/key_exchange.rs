@@ -35,6 +35,7 @@ struct P521Exchange {
 }
 
 impl ActiveKeyExchange for P521Exchange {
+    /// Computes the shared secret from the other side's public key `point`.
     fn complete(self: Box<Self>, point: &[u8]) -> Result<SharedSecret, Error> {
         let invalid = || Error::from(PeerMisbehaved::InvalidKeyShare);
         // TLS allows only uncompressed points. `agree` accepts other forms too, and checks that the point is on the curve.

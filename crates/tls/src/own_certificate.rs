@@ -48,7 +48,7 @@ pub fn check_own_certificate(options: &TlsOptions, host: &str) -> Result<(), Err
         }
         results.push(check_files(&verifier, cert_file, key_file, None));
     }
-    // An unknown authority must not hide a fault that every other member would find, so any other error comes first.
+    // Other members may trust other authorities, so an unknown authority is reported only if there is no other error.
     let errors = results.into_iter().filter_map(Result::err);
     match errors.min_by_key(Error::is_unknown_authority) {
         Some(error) => Err(error),

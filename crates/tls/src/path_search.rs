@@ -18,7 +18,8 @@ pub(crate) struct Chain<'a> {
     pub(crate) now: Duration,
 }
 
-/// Reason why a chain is not trusted. Of several reasons, the greatest tells the most.
+/// Reason why a chain is not trusted. Later variants are more informative, so the greatest of several reasons is
+/// reported.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ChainError {
     /// No trusted authority has issued it. With a hint if one has the name of the issuer.
@@ -99,7 +100,8 @@ struct PathSearch<'a> {
 }
 
 impl<'a> PathSearch<'a> {
-    /// Tries all issuers of `child`, which is the end of the path, until one leads to a valid path.
+    /// Tries all issuers of `child`, which is the end of the path, until one leads to a valid path. Trusted authorities
+    /// come first. If none does, returns the most informative error.
     fn extend(&mut self, child: &Certificate) -> Result<(), ChainError> {
         let trusted = candidates(child, self.trusted).map(|issuer| (issuer, true));
         let sent = candidates(child, self.chain.intermediates).map(|issuer| (issuer, false));
@@ -126,7 +128,9 @@ impl<'a> PathSearch<'a> {
         Err(error)
     }
 
-    /// Searches for a valid path in which `issuer` follows `child`.
+    /// Checks that `issuer` has signed `child` and was allowed to. If `issuer` is a trusted authority (`is_trusted`),
+    /// the path is complete and is checked as a whole; otherwise the search continues from `issuer`. The path is
+    /// restored afterwards.
     fn try_issuer(
         &mut self,
         child: &Certificate,

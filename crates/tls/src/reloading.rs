@@ -70,9 +70,12 @@ impl<T> Watched<T> {
         let metadata: Vec<_> = self.paths.iter().map(read_metadata).collect();
         let mut state = self.state.lock();
         if state.metadata.as_ref() != Some(&metadata) {
+            // Timestamps are coarse, so a file that has just changed could change again without new metadata. Its
+            // metadata is therefore not stored, and the next call reads it again.
             let is_settled = !metadata.iter().flatten().any(Metadata::is_recent);
             let contents = Files::read(&self.paths);
-            // A read may fail although nothing changes, for example without a free file descriptor.
+            // A read can fail without any change to the file, for example for lack of file descriptors. It is retried
+            // too.
             state.metadata = (is_settled && contents.is_ok()).then_some(metadata);
             if contents != state.contents {
                 self.reload(&mut state, contents);
@@ -125,6 +128,7 @@ impl Metadata {
     }
 }
 
+/// Returns the metadata of a file, or `None` if it cannot be read.
 fn read_metadata(path: &PathBuf) -> Option<Metadata> {
     let metadata = std::fs::metadata(path).ok()?;
     Some(Metadata {

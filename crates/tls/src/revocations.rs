@@ -23,6 +23,7 @@ impl Revocations {
             let remedy = "specify a file of complete revocation lists, all in DER or all in PEM";
             Error::of_file(path, format!("x509: malformed crl{place}; {remedy}"))
         };
+        // The file is tried as DER first, and otherwise as PEM.
         if let Some(serials) = read_lists(files.bytes(path)) {
             return Ok(Self(serials.into_iter().collect()));
         }

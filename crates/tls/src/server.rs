@@ -149,6 +149,8 @@ impl ServerTls {
             let start = read_hello(io, &mut server_name).await?;
             let configs = self.cache.config().map_err(io::Error::other)?;
             let config = configs.for_client(&start.client_hello());
+            // `with_tickets` limits session tickets to the expiry of the client's certificates. `with_reason` also
+            // returns why the verifier has rejected a certificate, which says more than the error of `rustls`.
             let (stream, rejection) = with_reason(with_tickets(start.into_stream(config))).await;
             match rejection {
                 Some(reason) => Err(Rejection::from(reason)),
@@ -157,7 +159,8 @@ impl ServerTls {
         };
         let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await;
         let accepted = match handshake.unwrap_or_else(|_| Err(timed_out().into())) {
-            // Lookups have the time limits of the resolver.
+            // The address check runs outside the handshake timeout, because its DNS lookups have the resolver's time
+            // limits.
             Ok(stream) => {
                 let (_, connection) = stream.get_ref();
                 let checked = self.check_client(connection, address).await;

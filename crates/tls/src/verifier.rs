@@ -58,7 +58,8 @@ impl From<String> for Failure {
 }
 
 impl Failure {
-    /// Converts the error of a path search. As in Go, only a client gets an alert that names the reason.
+    /// Converts the error of a path search. As in Go, the alert names the reason only if a client's certificate is
+    /// rejected; a server's always gets `bad_certificate`.
     fn of_chain(reason: &ChainError, usage: Usage) -> Self {
         let error = match reason {
             _ if usage == Usage::Server => BAD_CERTIFICATE,
@@ -225,8 +226,9 @@ impl Verifier {
         schemes
     }
 
-    /// Verifies a signature of TLS 1.2, in which a scheme does not fix the curve. The functions of `rustls` would reject
-    /// certificates of X.509 version 1.
+    /// Verifies a handshake signature of TLS 1.2. There a scheme does not fix the curve, so each algorithm of the
+    /// scheme is tried. The raw key is used, because the functions of `rustls` would reject certificates of X.509
+    /// version 1.
     fn verify_tls12(
         &self,
         message: &[u8],

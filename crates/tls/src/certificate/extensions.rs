@@ -98,7 +98,8 @@ impl Extensions {
         usages.is_empty() || usages.iter().any(|oid| oid == ANY_USAGE || oid == wanted)
     }
 
-    /// Parses one extension. Returns false if it is unknown, or a part of it.
+    /// Parses one extension into `self`. Returns false if it is not fully understood, which matters for a critical one:
+    /// it is unknown, has no alternative name of a known kind, or has a name constraint of an unknown kind.
     fn add(&mut self, oid: &[u8], value: Reader<'_>) -> Result<bool, Malformed> {
         let policies = &mut self.policies;
         let (parsed, name) = match oid.strip_prefix(STANDARD) {
@@ -129,7 +130,8 @@ impl Extensions {
         Ok(true)
     }
 
-    /// Reads a key usage. One without any of the nine known bits allows everything.
+    /// Reads a key usage, and records whether it forbids signing certificates. One without any of the nine known bits
+    /// allows everything. Returns `None` if the value is malformed.
     fn read_key_usage(&mut self, mut value: Reader<'_>) -> Option<()> {
         let (bytes, _) = value.bits()?;
         let first = bytes.first().copied().unwrap_or(0);

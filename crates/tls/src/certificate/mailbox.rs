@@ -24,7 +24,8 @@ impl Mailbox {
     }
 }
 
-/// Returns the local part up to the closing quote, and the domain.
+/// Splits an address whose local part is quoted; `text` begins after the opening quote. Returns the local part without
+/// its escapes, and the domain, or `None` if the address is malformed.
 fn split_quoted(text: &str) -> Option<(String, &str)> {
     let mut letters = text.chars();
     let mut local = String::new();
@@ -42,7 +43,8 @@ fn split_quoted(text: &str) -> Option<(String, &str)> {
     }
 }
 
-/// Returns a local part without quotes, which consists of atoms between dots, and the domain.
+/// Splits an address whose local part is not quoted, and so consists of non-empty atoms between dots. Returns the local
+/// part without its escapes, and the domain, or `None` if the address is malformed.
 fn split_atoms(text: &str) -> Option<(String, &str)> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "!#$%&'*+-/=?^_`{|}~.".contains(c);
     let mut letters = text.chars();

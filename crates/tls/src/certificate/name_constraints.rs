@@ -42,6 +42,9 @@ impl NameConstraints {
     }
 
     /// Checks the names of a certificate below this one. A malformed name fails even if its kind has no constraints.
+    ///
+    /// A wildcard name must lie wholly inside a permitted subtree (`contain`), but is excluded as soon as it could
+    /// stand for an excluded name (`overlap`).
     pub(crate) fn check(&self, names: &AlternativeNames) -> Result<(), String> {
         let permitted = &self.permitted;
         let excluded = &self.excluded;
@@ -123,7 +126,7 @@ fn host_of(uri: &Url) -> Result<&str, String> {
 /// Tag and contents of the name at the base of a subtree.
 type Base<'a> = (u8, &'a [u8]);
 
-/// Returns the permitted and the excluded subtrees.
+/// Returns the bases of the permitted and of the excluded subtrees, in this order, or `None` if the value is malformed.
 fn read_lists(mut value: Reader<'_>) -> Option<[Vec<Base<'_>>; 2]> {
     let mut fields = value.enter(SEQUENCE)?;
     let mut read_list = |tag_number| {
@@ -211,6 +214,7 @@ struct Domains {
 const DOT: u8 = 0;
 
 impl Domains {
+    /// Sorts the domains by their keys, and drops those that another one covers.
     fn new(domains: &[&str]) -> Self {
         let mut keys: Vec<_> = domains.iter().map(|domain| key_of(domain)).collect();
         keys.sort();
@@ -273,7 +277,7 @@ impl Networks {
         Self(networks)
     }
 
-    /// Searches for an address. An IPv4-mapped address counts as IPv6.
+    /// Searches for a network that contains the address. An IPv4-mapped address counts as IPv6.
     fn contain(&self, address: IpAddr) -> Found {
         if self.0.is_empty() {
             return None;
@@ -281,6 +285,7 @@ impl Networks {
         let v4_count = self.0.partition_point(|network| network.address.is_ipv4());
         let (v4, v6) = self.0.split_at(v4_count);
         let networks = if address.is_ipv4() { v4 } else { v6 };
+        // Only the last network that does not begin above the address can contain it.
         let after = networks.partition_point(|network| network.address <= address);
         let nearest = networks.get(after.saturating_sub(1));
         Some(nearest.is_some_and(|network| network.contains(address)))
@@ -296,7 +301,7 @@ struct Network {
 }
 
 impl Network {
-    /// Parses an address that is followed by its mask.
+    /// Parses an address that is followed by its mask. Returns `None` for a wrong length, or a mask with gaps.
     fn parse(bytes: &[u8]) -> Option<Self> {
         let (address, mask) = bytes.split_at(bytes.len() / 2);
         let address = address_of(address)?;

@@ -84,6 +84,10 @@ type Valid<'a> = Option<BTreeSet<&'a [u8]>>;
 
 /// Returns true if the policies of a path allow its leaf. `path` begins with the leaf, and ends with the trusted authority, whose
 /// own policies and constraints do not count.
+///
+/// It walks from the authority down to the leaf, and at each certificate narrows the set of valid policies and applies
+/// the certificate's mappings. The path fails if a policy is required at the leaf and none is left, or if a mapping is
+/// invalid.
 pub(crate) fn has_valid_policies(path: &[&Certificate]) -> bool {
     let [leaf, intermediates @ .., _] = path else {
         return true;
@@ -114,7 +118,8 @@ pub(crate) fn has_valid_policies(path: &[&Certificate]) -> bool {
     !is_policy_required || valid.is_some_and(|valid| !valid.is_empty())
 }
 
-/// Returns the policies that are valid for a certificate, from those that its issuer allows.
+/// Returns the policies that are valid for a certificate: those of its own `policies` that its issuer has `allowed`.
+/// `may_use_any` is false if an authority above has inhibited `anyPolicy`.
 fn narrow<'a>(allowed: Valid<'a>, policies: &'a Policies, may_use_any: bool) -> Valid<'a> {
     if policies.list.is_empty() {
         return None;

@@ -119,14 +119,15 @@ fn rsa_kind(key: &[u8]) -> Option<KeyKind> {
     let modulus = numbers.positive()?;
     let exponent = numbers.i64(INTEGER).filter(|exponent| *exponent > 0)?;
     let bits = bit_len(modulus);
-    // A key that is too large keeps its size, since that alone ends a handshake.
+    // A key that is too large is reported by its size, because that ends a handshake whatever its exponent is.
     if i32::try_from(exponent).is_err() && bits <= *RSA_BITS.end() {
         return Some(KeyKind::RsaWithLargeExponent);
     }
     Some(KeyKind::Rsa(bits))
 }
 
-/// Checks that the point is uncompressed and on its curve. `aws-lc-rs` cannot do the latter for P-224, whose keys are never used.
+/// Returns the kind of an ECDSA key from the curve in `parameters`, and checks that the point is uncompressed and on
+/// that curve. `aws-lc-rs` cannot do the latter for P-224, whose keys are never used.
 fn ecdsa_kind(parameters: &[u8], point: &[u8]) -> Result<KeyKind, &'static str> {
     const UNCOMPRESSED: u8 = 4;
     let curve = Reader(parameters).oid().ok_or("invalid ECDSA parameters")?;

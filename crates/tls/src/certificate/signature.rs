@@ -56,7 +56,8 @@ enum Hash {
 }
 
 impl Signature {
-    /// Parses the `parts` of a certificate that follow its `signed` part. `algorithm` is the identifier inside the signed part.
+    /// Parses the `parts` of a certificate that follow its `signed` part: the algorithm and the signature value.
+    /// `algorithm` is the identifier inside the signed part, which the outer one must equal.
     pub(super) fn parse(
         signed: &[u8],
         algorithm: &[u8],
@@ -125,7 +126,8 @@ impl Scheme {
         }
     }
 
-    /// Returns the algorithm that verifies this scheme with such a key.
+    /// Returns the algorithm that verifies this scheme with such a key. Fails if Go rejects the combination, if
+    /// `aws-lc-rs` does not support it, or if the key is of the wrong kind for the scheme.
     #[rustfmt::skip]
     fn algorithm(self, key: KeyKind) -> Result<&'static dyn VerificationAlgorithm, SignatureError> {
         use Hash::{Sha256, Sha384, Sha512};
@@ -169,7 +171,8 @@ impl Scheme {
     }
 }
 
-/// Returns the hash of PSS parameters if the mask has the same hash, and the salt has its length.
+/// Returns the hash of RSA-PSS parameters. As in Go, the mask function must use the same hash, and the salt must be as
+/// long as the hash; otherwise the result is `None`.
 ///
 /// Source: RFC 4055, section 3.1.
 fn pss_hash(parameters: &[u8]) -> Option<Hash> {

@@ -96,7 +96,8 @@ impl Dialer {
                 }
                 Ok(addresses)
             }
-            // An empty root has no hosts file. This is the address on which a member listens for that name.
+            // A minimal container may have no hosts file. A member that is told to listen on `localhost` uses this
+            // address.
             Err(_) if host == "localhost" => Ok(vec![(std::net::Ipv4Addr::LOCALHOST, port).into()]),
             Err(error) => {
                 let kind = if is_unknown_name(&error) {
@@ -122,6 +123,7 @@ pub async fn connect(
     mut addresses: Vec<SocketAddr>,
     from: Option<IpAddr>,
 ) -> io::Result<TcpStream> {
+    // A socket that is bound to `from` can only reach addresses of the same family.
     addresses.retain(|to| from.is_none_or(|from| from.is_ipv4() == to.is_ipv4()));
     let socket = dial_any(alternate_families(addresses), from).await?;
     socket.set_nodelay(true)?;
@@ -158,8 +160,8 @@ fn alternate_families(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     ordered
 }
 
-/// Dials the addresses in turn, and returns the first connection that succeeds. The next attempt starts after a failure or a
-/// short delay, so that an address that does not respond does not hold up the others.
+/// Dials the addresses in turn, and returns the first connection that succeeds, or the last error. The next attempt
+/// starts after a failure or a short delay, so that an address that does not respond does not hold up the others.
 async fn dial_any(addresses: Vec<SocketAddr>, from: Option<IpAddr>) -> io::Result<TcpStream> {
     let mut last_error = io::Error::new(
         io::ErrorKind::AddrNotAvailable,

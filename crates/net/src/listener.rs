@@ -57,11 +57,13 @@ impl Listener {
                 .map_err(|error| io::Error::new(ErrorKind::InvalidInput, error))?,
         };
         if ip.is_unspecified() {
+            // An IPv6 socket on the unspecified address accepts IPv4 too, so it is tried first.
             let error = match bind((Ipv6Addr::UNSPECIFIED, port).into(), options) {
                 Ok(socket) => return Ok(Self::plain(socket)),
                 Err(error) => error,
             };
-            // Any other error may mean that the system has no IPv6, so the given address is tried next.
+            // These two errors are final. Any other may mean that the system has no IPv6, so the given address is tried
+            // next.
             if matches!(
                 error.kind(),
                 ErrorKind::AddrInUse | ErrorKind::PermissionDenied

@@ -33,7 +33,8 @@ impl ReadAhead {
 }
 
 impl AsyncRead for ReadAhead {
-    /// Passes on buffered bytes, or reads from the socket: into a new buffer if the last read was full, and otherwise directly.
+    /// Passes on buffered bytes, or reads from the socket. If the last read filled its destination, more data is
+    /// probably waiting, and is read into a new large buffer. Otherwise the read goes directly into `out`.
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,

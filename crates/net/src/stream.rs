@@ -120,6 +120,7 @@ fn in_go_words(error: io::Error) -> io::Error {
 }
 
 impl AsyncRead for Stream {
+    /// Reads from the connection. TLS errors get the texts that Go has for them.
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -130,7 +131,8 @@ impl AsyncRead for Stream {
             Kind::Tls(stream) => stream,
         };
         Poll::Ready(match ready!(Pin::new(stream).poll_read(cx, buffer)) {
-            // Many clients close their socket without an alert. HTTP notices by itself if a message is incomplete.
+            // Many clients close their socket without a TLS `close_notify`, so this counts as a normal end. HTTP
+            // notices by itself if a message is incomplete.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(()),
             read => read.map_err(in_go_words),
         })

@@ -162,14 +162,16 @@ impl Shared {
             let stream = tls.accept_from(ReadAhead::new(socket), address).await;
             stream.map(Stream::tls)
         };
-        // A set ends its task when it is dropped.
+        // Unlike a `JoinHandle`, a `JoinSet` aborts its task when it is dropped, so a canceled handshake closes its
+        // socket.
         let mut task = JoinSet::new();
         task.spawn_on(handshake, &self.runtimes[number % self.runtimes.len()]);
         let joined = task.join_next().await.expect("the set has a task");
         joined.map_err(io::Error::other)?
     }
 
-    /// Logs a rejection. A client that just closes its connection, as port probes do, is no reason for a warning.
+    /// Logs a rejection as a warning. A client that just closes its connection, as port probes do, is logged at debug
+    /// level.
     ///
     /// Source: etcd v3.7.1 server/embed/config_logging.go `logTLSHandshakeFailureFunc`.
     fn log(&self, remote: Option<SocketAddr>, rejection: &Rejection) {

@@ -176,6 +176,9 @@ impl<'a> Operation<'a> {
 
     /// Returns the accesses that the caller needs at this stage, in the order in which etcd checks them.
     ///
+    /// `Stage::Door` is the check on the member that receives the request, and `Stage::Apply` the check on every member
+    /// when its log entry is applied. An empty list means that nothing is checked at this stage.
+    ///
     /// Source: etcd v3.7.1 `server/etcdserver/apply/auth.go`, `server/etcdserver/v3_server.go`,
     /// `server/etcdserver/api/v3rpc/{auth,key,maintenance,watch}.go`.
     pub fn accesses(&self, stage: Stage) -> Vec<Access<'a>> {

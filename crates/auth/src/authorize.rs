@@ -22,6 +22,7 @@ pub(crate) fn authorize<K: IntoIterator<Item: AsRef<[u8]>>>(
 }
 
 /// Checks accesses in order, and returns the error of the first one that is denied. Allows all if authentication is off.
+/// `keys_of_lease` returns the keys that are attached to a lease.
 ///
 /// Source: etcd v3.7.1 `server/auth/store.go` `isOpPermitted`, `IsAdminPermitted`; `server/etcdserver/apply/auth.go`
 /// `checkLeasePutsKeys`.
@@ -108,7 +109,8 @@ impl Caller<'_> {
         let Some(first) = keys.next() else {
             return Ok(());
         };
-        // Errors of the identity are the same for every key, so the order of the keys does not matter.
+        // The first key gets the full check, which also reports errors of the identity. Those would be the same for
+        // every key, so the other keys only need the permission.
         self.check_key_range(kind, KeyRange::single(first.as_ref()))?;
         match self.user {
             Some(user) if self.state.allows_keys(user, kind, keys) => Ok(()),

@@ -82,7 +82,8 @@ impl DoubleBuffer {
         Arc::make_mut(&mut self.state)
     }
 
-    /// Returns a copy of the current state that no reader holds. It reuses the previous version if that is free.
+    /// Returns a copy of the current state that no reader holds. If the previous version is free, it is reused, and
+    /// only the users and roles that have changed since are updated in it.
     fn next_version(&mut self) -> Arc<State> {
         let previous = self.previous.take();
         // A slow reader may still hold the previous version.

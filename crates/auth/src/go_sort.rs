@@ -22,7 +22,8 @@ const INSERTION_MAX: usize = 12;
 /// Smallest length of a nearly sorted list that Go repairs by moving the elements that are out of place.
 pub(crate) const SHIFTING_MIN: usize = 50;
 
-/// Inserts a permission at the position that it has in etcd.
+/// Inserts a permission at the position that it has in etcd. For the lengths at which Go's sort may reorder equal keys,
+/// this repeats that sort. At all other lengths, the permission goes after those with the same key.
 pub(crate) fn insert_permission(permissions: &mut Vec<Permission>, new: Permission) {
     let position = permissions.partition_point(|p| p.key <= new.key);
     permissions.push(new);
@@ -51,7 +52,8 @@ fn sort(all: &mut [Permission], mut start: usize, mut end: usize) {
         // The pivot stays in the first place during a partition.
         part.swap(0, choose_pivot(part));
         if start > 0 && all[start - 1].key >= all[start].key {
-            // No element is less than the pivot, and the elements equal to it are in place.
+            // The element before the range is not greater than any in it. So the pivot is the smallest key here, and
+            // the elements equal to it only need to move to the front.
             let (equal_count, _) = partition_by(&mut all[start..end], |element, pivot| {
                 element.key <= pivot.key
             });

@@ -23,7 +23,8 @@ struct MergedRange {
 }
 
 impl KeyRangeSet {
-    /// Merges the ranges of the permissions.
+    /// Merges the ranges of the permissions. Invalid ranges contain no key, so they are left out and only set
+    /// `has_invalid`.
     pub(crate) fn new<'a>(permissions: impl Iterator<Item = &'a Permission>) -> Self {
         let mut ranges: Vec<KeyRange<'_>> = permissions
             .map(|permission| KeyRange::new(&permission.key, &permission.range_end))
@@ -86,6 +87,7 @@ pub(crate) fn union_covers(sets: &[&KeyRangeSet], range: KeyRange<'_>) -> Option
     if reached >= end || sets.iter().any(|set| set.has_invalid) {
         return None;
     }
+    // Each step moves `reached` to the furthest end of a range that contains it, until there is a gap.
     while reached < end {
         let Some(next) = covered_until(reached) else {
             return Some(false);

@@ -129,6 +129,7 @@ pub(crate) fn replicated_hash(password: &str, hashed_password: &str) -> Result<V
     if !password.is_empty() && hashed_password.is_empty() {
         return Err(Error::NoPasswordUser);
     }
+    // Go's Base64 decoder ignores line breaks, and all members must accept the same requests.
     let text: Vec<u8> = hashed_password
         .bytes()
         .filter(|b| !matches!(b, b'\r' | b'\n'))
@@ -136,7 +137,8 @@ pub(crate) fn replicated_hash(password: &str, hashed_password: &str) -> Result<V
     BASE64.decode(text).map_err(|_| Error::NoPasswordUser)
 }
 
-/// Returns the bcrypt hash of the first 72 bytes of the password with its terminating zero byte.
+/// Returns the bcrypt hash of the first 72 bytes of the password with its terminating zero byte. The text form of
+/// bcrypt keeps only 23 of the hash's 24 bytes.
 fn raw_hash(password: &[u8], cost: u32, salt: [u8; SALT_BYTES]) -> [u8; HASH_BYTES] {
     let mut key = [0; PASSWORD_BYTES_MAX];
     let len = password.len().min(PASSWORD_BYTES_MAX);

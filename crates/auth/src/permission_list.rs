@@ -46,7 +46,8 @@ impl PermissionList {
             .map(|&start| self.decode_at(start))
     }
 
-    /// Returns the positions of the permissions with this key. They are empty, at the place for this key, if there are none.
+    /// Returns the positions of the permissions with this key. If there are none, the range is empty and lies where the
+    /// key would be inserted.
     pub(crate) fn positions_of(&self, key: &[u8]) -> Range<usize> {
         let key_at = |&offset: &usize| self.decode_at(offset).key;
         let first = self.starts.partition_point(|offset| key_at(offset) < key);

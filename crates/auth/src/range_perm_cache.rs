@@ -45,7 +45,7 @@ const UNMERGED_ROLES_MAX: usize = 16;
 pub(crate) struct RangePermCache {
     /// Roles that the user got after the others were merged. They are checked one by one. Fewer than [`UNMERGED_ROLES_MAX`].
     newest: Vec<String>,
-    /// Together with the [`State::permission_changes`] for which it is valid.
+    /// The cached permissions, with the value of [`State::permission_changes`] for which they are valid.
     cached: RwLock<(u64, Arc<EffectivePermissions>)>,
 }
 
@@ -111,8 +111,9 @@ impl From<PermissionList> for Role {
 }
 
 impl RangePermCache {
-    /// Returns the cache for the same user with one more role. It keeps the merged permissions of the other roles, but is empty
-    /// if `UNMERGED_ROLES_MAX` roles were added since they were merged.
+    /// Returns the cache for the same user with one more role. It keeps the merged permissions of the other roles, and
+    /// lists the new role in `newest`. Once that list would reach `UNMERGED_ROLES_MAX`, it returns an empty cache
+    /// instead, so that the next check merges all roles again.
     pub(crate) fn with_role(&self, role: &str) -> Self {
         if self.newest.len() + 1 == UNMERGED_ROLES_MAX {
             return Self::default();
@@ -173,7 +174,7 @@ impl State {
     }
 
     /// Calls `check` with the key ranges that the roles of a user allow: one set for each role. For a user with many roles, all
-    /// but the newest ones are merged into one cached set.
+    /// but the most recently granted ones are merged into one cached set, so that a check need not visit every role.
     fn with_allowed<R>(
         &self,
         user: &User,
@@ -198,7 +199,8 @@ impl State {
         check(&sets)
     }
 
-    /// Returns true if a user has the role root, or may write some key. Unless `is_write`, reading one is enough.
+    /// Returns true if the user has the role root or any permission to write. If `is_write` is false, any permission to
+    /// read is enough too.
     pub(crate) fn has_any_permission(&self, name: &str, is_write: bool) -> bool {
         let Some(user) = self.users.get(name) else {
             return false;

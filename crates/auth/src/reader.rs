@@ -340,7 +340,8 @@ impl AuthReader {
         )
     }
 
-    /// Returns true if authentication is off, or if a user may write some key. Unless `is_write`, reading one is enough.
+    /// Returns true if authentication is off, or if a user may write some key. If `is_write` is false, a permission to
+    /// read some key is enough too.
     #[doc(hidden)]
     pub fn has_any_permission(&self, name: &str, is_write: bool) -> bool {
         !self.is_enabled() || self.shared.snapshot().has_any_permission(name, is_write)

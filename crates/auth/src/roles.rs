@@ -46,9 +46,11 @@ impl AuthStore {
         if self.state.enabled && request.role == ROOT {
             return Err(Error::InvalidAuthMgmt);
         }
+        // This only checks that the role exists.
         self.role(&request.role)?;
         txn.delete(Table::AuthRoles, request.role.as_bytes());
         self.state.set_role(&request.role, None);
+        // `holders` is the index of users by role.
         for name in self.holders.remove_role(&request.role) {
             let mut user = self.user(&name)?.clone();
             user.roles.remove(&request.role);
@@ -150,7 +152,8 @@ impl AuthStore {
             .ok_or(Error::RoleNotFound)
     }
 
-    /// Writes a role to the transaction and to memory. If a user has the role, invalidates the cached permissions of all users.
+    /// Writes a role to the transaction and to memory. If a user has the role, invalidates the cached permissions of
+    /// all users: `count_permission_change` increments the counter against which those caches are checked.
     fn put_role(&mut self, txn: &mut ApplyTxn, name: &str, permissions: PermissionList) {
         let value = record::encode_role(name, &permissions);
         txn.put(Table::AuthRoles, name.as_bytes(), value);

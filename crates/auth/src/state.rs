@@ -99,7 +99,7 @@ impl State {
     }
 }
 
-/// Calls `each` with every row of a table.
+/// Calls `each` with the key and value of every row of a table, which it reads in batches of `RESTORE_ROWS_MAX`.
 fn for_each_row(
     txn: &ReadTxn,
     table: Table,

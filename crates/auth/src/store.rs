@@ -191,6 +191,7 @@ impl AuthStore {
             record::ENABLED_KEY,
             record::encode_enabled(true),
         );
+        // This lets the store notice if `txn` is dropped instead of committed, which poisons it.
         self.last_change.record(txn);
         self.state.set_enabled(true);
         Ok(())
@@ -242,6 +243,7 @@ impl AuthStore {
         self.shared.assign_token(simple_token, index, name, now_ms)
     }
 
+    /// Fails with `Poisoned` if a transaction was dropped after it had changed the store.
     pub(crate) fn check_usable(&self) -> Result<(), Error> {
         match self.last_change.is_dropped() {
             true => Err(Error::Poisoned),

@@ -104,7 +104,7 @@ impl TokenTable {
     }
 
     /// Adds a token for a user. If the table is full, removes all expired tokens. If there are none, removes the sixteenth of all
-    /// tokens that expires first.
+    /// tokens that expires first, so that the next logins need no further scan.
     pub(crate) fn assign(&self, token: &str, user: &str, now_ms: u64) {
         let mut tokens = self.tokens.write();
         let expiry_ms = |token: &Token| token.valid_until_ms.load(Ordering::Relaxed);

@@ -59,6 +59,7 @@ impl AuthStore {
         if self.state.enabled && request.name == ROOT {
             return Err(Error::InvalidAuthMgmt);
         }
+        // `holders`, the index of users by role, must no longer list the user.
         for role in self.user(&request.name)?.roles.clone().iter() {
             self.holders.remove(role, &request.name);
         }

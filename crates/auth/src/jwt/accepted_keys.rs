@@ -30,6 +30,7 @@ pub(crate) struct AcceptedKeys {
 
 impl AcceptedKeys {
     /// Replaces the current keys. Tokens of the old ones are accepted for one more TTL. Does nothing if the keys are the same.
+    /// Also drops the keys that are no longer accepted, and the oldest beyond `REPLACED_KEYS_MAX`.
     pub(crate) fn replace(&self, new: JwtKeys, now_ms: u64) {
         let mut keys = self.keys.write();
         if let Some((current, until_ms)) = keys.first_mut() {
@@ -38,6 +39,7 @@ impl AcceptedKeys {
             }
             *until_ms = now_ms.saturating_add(current.options.ttl_ms);
         }
+        // Cached tokens of the old keys have no time limit for their key, so they must be verified again.
         self.verified.clear();
         keys.retain(|(old, until_ms)| *until_ms > now_ms && old.options != new.options);
         keys.insert(0, (Arc::new(new), u64::MAX));
@@ -73,7 +75,7 @@ impl AcceptedKeys {
     }
 
     /// Returns the identity in a token that any accepted key has signed. If none has, returns the error from the check
-    /// with the current keys.
+    /// with the current keys. A verified token is cached, so that its signature is checked only once.
     pub(crate) fn verify(&self, token: &str, now_ms: u64) -> Result<Identity, Error> {
         let unix_ms = self.unix_ms(now_ms);
         let keys = self.keys.read();

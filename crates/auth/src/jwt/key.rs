@@ -82,7 +82,7 @@ impl SignMethod {
         key.ok_or_else(|| self.invalid_key("private"))
     }
 
-    /// Parses a public key, or the one in a certificate.
+    /// Parses the public key in a PEM file for this method. For RSA and ECDSA, the file may hold a certificate instead.
     fn parse_public_key(&self, file: &[u8]) -> Result<ParsedPublicKey, Error> {
         let mut der = read_key(file, "public", Block::is_private_key)?;
         if matches!(self, Self::Rsa(..) | Self::Ecdsa(..))
@@ -90,7 +90,7 @@ impl SignMethod {
         {
             der = key.to_vec();
         }
-        // A key of another size is parsed, but accepts no signature.
+        // An RSA key of an unsupported size would parse, but then reject every signature. So it is refused here.
         let is_usable = !matches!(self, Self::Rsa(..))
             || rsa_bits(&der).is_some_and(|bits| RSA_BITS.contains(&bits));
         let key = self.public_key(&der).filter(|_| is_usable);
@@ -131,8 +131,9 @@ fn rsa_bits(der: &[u8]) -> Option<u32> {
     RsaParameters::public_modulus_len(key.as_ref()).ok()
 }
 
-/// Returns the contents of the first PEM block that is neither parameters nor the other half of the pair (`is_other_half`), or else
-/// of the first block. As in Go, its label may say anything. `kind` is "public" or "private".
+/// Returns the contents of the key's block in a PEM file. That is the first block that is neither parameters nor the
+/// other half of the pair (`is_other_half`), or else the first that is not parameters. As in Go, its label may say
+/// anything. `kind` is "public" or "private", for the error text.
 fn read_key(file: &[u8], kind: &str, is_other_half: fn(&Block) -> bool) -> Result<Vec<u8>, Error> {
     let invalid = |reason: String| Error::InvalidKey(format!("invalid key: {reason}"));
     let file = pem::read(file).map_err(|error| invalid(format!("{kind} key: {error}")))?;
@@ -140,7 +141,7 @@ fn read_key(file: &[u8], kind: &str, is_other_half: fn(&Block) -> bool) -> Resul
         .blocks
         .into_iter()
         .filter(|block| !block.is_parameters());
-    // `false` is the smaller key, and the first of equal blocks wins.
+    // `false` sorts before `true`, so this picks the first block that is not the other half, if there is one.
     match keys.min_by_key(is_other_half) {
         None => Err(invalid(
             "Key must be a PEM encoded PKCS1 or PKCS8 key".to_owned(),
@@ -163,7 +164,7 @@ fn key_of_certificate(der: &[u8]) -> Option<&[u8]> {
     }
     let mut signed_part = certificate.enter(SEQUENCE)?;
     let fields = std::iter::from_fn(|| signed_part.whole());
-    // The algorithm, the issuer, the validity and the subject come before the key.
+    // The key is the fifth sequence, after the algorithm, the issuer, the validity and the subject.
     fields.filter(|field| Reader(field).is_at(SEQUENCE)).nth(4)
 }
 
@@ -180,6 +181,7 @@ enum PrivateKey {
 }
 
 impl PrivateKey {
+    /// Returns the signature of `message`, in the form that a JWT token has.
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
         // The random numbers affect only the bytes of the signature.
         let random = SystemRandom::new();
@@ -207,6 +209,7 @@ impl PrivateKey {
             .map_err(|_| Error::KeyMismatch)
     }
 
+    /// Returns the bytes of the matching public key; empty for HMAC, which has none.
     fn public_key(&self) -> &[u8] {
         match self {
             Self::Hmac(_) => &[],
@@ -226,7 +229,9 @@ pub(super) struct Key {
 }
 
 impl Key {
-    /// Parses the keys of the options.
+    /// Parses the keys of the options. HMAC uses the bytes of the private key file as its secret. For the other
+    /// methods, one key is enough: the public key can be derived from the private one, and without a private key tokens
+    /// can only be verified. If both are given, they must be a pair.
     ///
     /// Source: etcd v3.7.1 `server/auth/options.go` `Key`.
     pub(super) fn parse(options: &JwtOptions) -> Result<Self, Error> {

@@ -45,6 +45,7 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for SamplingAllocator<A> {
         unsafe { self.0.dealloc(block, layout) }
     }
 
+    /// Counts a reallocation as the release of the old block and the allocation of a new one.
     #[inline]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
         if !heap::is_enabled() {

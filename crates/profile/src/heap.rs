@@ -32,7 +32,8 @@ static SAMPLES: Mutex<Samples> = Mutex::new(Samples {
     sums: Vec::new(),
     blocks: BTreeMap::new(),
 });
-/// Number of sampled blocks by a hash of their address. It lets nearly every other block be freed without the lock.
+/// Number of sampled blocks for each hash of an address. A block whose counter is 0 was not sampled, and is freed
+/// without the lock.
 static FILTER: [AtomicU8; 1 << FILTER_BITS] = [const { AtomicU8::new(0) }; 1 << FILTER_BITS];
 
 // These have no destructor, so using them allocates nothing and works until the thread has ended.
@@ -135,6 +136,7 @@ fn sample(address: usize, size: usize, left: usize) {
     let mut stack = current_stack(FRAMES_MAX);
     with_samples(|samples| {
         let filter = filter_count(address);
+        // The sample is dropped if there are too many, or if the filter's counter for this address would overflow.
         if samples.blocks.len() >= BLOCKS_MAX || filter.load(Relaxed) == u8::MAX {
             return;
         }

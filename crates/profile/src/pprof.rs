@@ -18,6 +18,7 @@ use crate::system::loaded_modules;
 /// Encodes a profile as pprof's Protobuf message, compressed with gzip.
 pub(crate) fn encode(profile: &Profile, symbols: &Symbols) -> Vec<u8> {
     let mut builder = Builder::default();
+    // The format requires the first entry of the string table to be empty.
     builder.text("");
     builder.add_header(profile);
     for (stack, values) in &profile.samples {

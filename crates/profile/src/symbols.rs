@@ -74,7 +74,7 @@ impl Symbols {
                 placeholders.insert(stack.thread.clone(), [Frame::named(name.to_owned())]);
             }
         }
-        // The parsed tables are larger than the heap of a small member.
+        // The library caches the parsed symbol tables, which are larger than the heap of a small member.
         backtrace::clear_symbol_cache();
         Self {
             frames,
@@ -140,8 +140,8 @@ fn resolve(address: u64) -> Vec<Frame> {
     frames
 }
 
-/// Adds the module to the name of a Rust function that has none. Line tables have only names like `poll<T>`, and tools
-/// would sum all functions with the same name.
+/// Prefixes the name of a Rust function that has no path with its crate and modules, which are derived from its source
+/// `file`. Line tables have only names like `poll<T>`, and tools would sum all functions with the same name.
 fn qualify(name: String, file: &str) -> String {
     let without_generics = name.split('<').next().unwrap_or("");
     if without_generics.is_empty() || without_generics.contains("::") {

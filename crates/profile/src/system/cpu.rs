@@ -24,7 +24,8 @@ static RECORDING: Mutex<()> = Mutex::new(());
 
 /// Records where the threads of this process use the CPU. Blocks for `duration`, or until `is_canceled` returns true.
 ///
-/// A thread that starts meanwhile is sampled from at most 100 ms later on. The signal `SIGPROF` keeps its handler.
+/// A thread that starts meanwhile is sampled from at most 100 ms later on. The handler for `SIGPROF` stays installed
+/// afterwards.
 ///
 /// # Errors
 ///
@@ -72,7 +73,7 @@ impl Recorder {
             if self.threads.contains_key(&id) {
                 continue;
             }
-            // With a random first period, a thread that runs for less than a period has its share of the samples too.
+            // A random first period gives a thread that runs for less than one period its fair chance of being sampled.
             let seed = self.profile.started_unix_ns ^ i64::from(id);
             let first_ns = SplitMix64::new(seed.cast_unsigned()).below(PERIOD_NS as u64) + 1;
             let first_ns = i32::try_from(first_ns).unwrap_or(PERIOD_NS);
@@ -110,6 +111,7 @@ impl Recorder {
             }
             let addresses = self.unwinder.unwind(sample.registers, &sample.stack);
             let mut stack = Stack { thread, addresses };
+            // Beyond the limit, new stacks are summed under the empty stack.
             if self.profile.samples.len() >= STACKS_MAX
                 && !self.profile.samples.contains_key(&stack)
             {

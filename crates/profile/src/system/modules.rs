@@ -21,6 +21,7 @@ pub(crate) fn loaded_modules(copies_tables: bool) -> Vec<Module> {
     };
     // SAFETY: the callback gets the pointer to `listing`, and runs only during this call.
     unsafe { libc::dl_iterate_phdr(Some(add_module), (&raw mut listing).cast()) };
+    // The dynamic linker may leave the name of the program itself empty.
     if let (Some(program), Ok(path)) = (listing.modules.first_mut(), std::env::current_exe()) {
         program.path = path.to_string_lossy().into_owned();
     }

@@ -119,7 +119,7 @@ impl SampleReader {
 
 impl Drop for SampleReader {
     fn drop(&mut self) {
-        // If this fails, the memory is used again by the next profile.
+        // This frees the memory of the stack copies. If it fails, the next profile reuses that memory.
         let _ = self.stacks.set_len(0);
     }
 }
@@ -139,6 +139,7 @@ fn create_memory_file() -> io::Result<File> {
     Ok(unsafe { File::from_raw_fd(fd) })
 }
 
+/// Installs `handle_signal` for `SIGPROF`. System calls that the signal interrupts are restarted.
 fn install_handler() -> io::Result<()> {
     let handler: extern "C" fn(c_int, *mut libc::siginfo_t, *mut c_void) = handle_signal;
     // SAFETY: all zeros are a valid `sigaction`, with an empty mask.
@@ -160,7 +161,8 @@ extern "C" fn handle_signal(_: c_int, info: *mut libc::siginfo_t, context: *mut 
     let Some(stacks) = STACKS.get() else {
         return;
     };
-    // SAFETY: a signal of a timer has an overrun count and a value. The count is where other signals have the user id.
+    // SAFETY: a timer's signal has an overrun count and a value. The count lies where other signals have the user id,
+    // so `si_uid` reads it.
     let (overruns, timer_value) = unsafe { (info.si_uid(), info.si_value()) };
     let periods = overruns.saturating_add(1);
     let Some((slot_index, slot)) = claim_free_slot() else {
@@ -228,7 +230,8 @@ fn registers(_: &libc::mcontext_t) -> [u64; 4] {
 pub(crate) struct ThreadTimer(libc::timer_t);
 
 impl ThreadTimer {
-    /// Sends the thread a signal after `first_ns` of CPU time, and then after each `period_ns`. Both are below a second.
+    /// Sends the thread a signal after `first_ns` of CPU time, and then after each `period_ns`. Both are below a
+    /// second. The `SampleReader` argument only proves that the signal handler is installed.
     pub(crate) fn start(
         _: &SampleReader,
         thread_id: i32,

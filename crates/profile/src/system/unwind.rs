@@ -142,7 +142,8 @@ impl Unwinder {
     }
 }
 
-/// Returns the rule at an address; `None` if there is none, or if it needs an expression or other registers.
+/// Returns the unwind rule for the instruction at `address` from a module's `.eh_frame`; `None` if there is none, or if
+/// it needs a DWARF expression or registers that a sample does not have.
 fn read_rule(
     context: &mut UnwindContext<usize>,
     tables: &UnwindTables,
@@ -165,6 +166,7 @@ fn read_rule(
         .table()?
         .unwind_info_for_address(&frames, &bases, context, address, EhFrame::cie_from_offset)
         .ok()?;
+    // The CFA (canonical frame address) is the caller's stack pointer.
     let &CfaRule::RegisterAndOffset { register, offset } = row.cfa() else {
         return None;
     };

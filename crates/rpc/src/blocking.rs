@@ -40,7 +40,8 @@ pub(crate) struct WorkPermits {
 }
 
 impl WorkPermits {
-    /// Lets the member do as many large reads, password hashes and store hashes at once as it has processors.
+    /// Lets the member do as many large reads, password hashes and store hashes at once as it has processors, and at
+    /// least `PERMITS_MIN` of each.
     pub(crate) fn new(registry: &Registry) -> Self {
         // There is a connection thread for each processor. The registry counts one more, for the metrics listeners.
         let processors = registry.threads().saturating_sub(1);
@@ -69,8 +70,8 @@ pub(crate) fn new_threads() -> ThreadPool {
     })
 }
 
-/// The blocking pool as one call uses it: its work takes turns with that of other connections, and its memory counts towards
-/// its own.
+/// One call's handle of the blocking pool. The call's work takes turns with that of other connections, and the memory
+/// that it reserves is charged to its connection.
 #[derive(Clone, Debug)]
 pub(crate) struct BlockingPool {
     pub(crate) threads: ThreadPool,
@@ -146,7 +147,7 @@ impl BlockingPool {
         step: impl FnOnce() -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Status> {
         self.read_in_turn(step).await?.map_err(|error| match error {
-            // Steps have no limit of bytes.
+            // Steps have no byte limit, so the read has exceeded the key limit of `LARGE_READ`.
             Error::TooLarge => Status::READS_TOO_MUCH,
             error => error.into(),
         })

@@ -338,6 +338,7 @@ pub(crate) fn txn(header: &Header, result: &TxnResult) -> Message {
     add_kv_lengths(&result.responses, &mut kv_lengths);
     // The transaction and each nested response need room for their fields other than key-values.
     let message_count = 1 + lengths.lengths.len();
+    // `len` bounds the whole message, so small nested responses do not reserve more than they can use.
     let fixed_bytes = len.min(FIXED_BYTES * message_count);
     let mut out = MessageBuilder::with_shared(len, fixed_bytes, kv_lengths.into_iter());
     out.begin(len);
@@ -389,7 +390,7 @@ fn write_watch_fields(out: &mut MessageBuilder, response: &WatchResponse) {
     write_number(out, tag::WATCH_FRAGMENT, u64::from(response.fragment));
 }
 
-/// Begins a response of a watcher whose events follow in further parts.
+/// Begins a `WatchResponse` whose events, `events_bytes` long when encoded, the caller sends in further parts.
 pub(crate) fn watch_begin(header: Header, watch_id: i64, events_bytes: usize) -> MessageBuilder {
     let mut out = MessageBuilder::with_capacity(FIXED_BYTES);
     out.begin(field_len(header_len(&header)) + number_len(unsigned(watch_id)) + events_bytes);

@@ -105,7 +105,8 @@ impl FairSemaphore {
         self.grant_free_permits(state, Instant::now());
     }
 
-    /// Waits for a permit for a call from `origin`.
+    /// Waits for a permit for a call from `origin`. A free permit is taken at once, since none is free while calls
+    /// wait.
     ///
     /// # Cancel safety
     ///
@@ -169,7 +170,8 @@ impl FairSemaphore {
 }
 
 impl State {
-    /// Adds a waiter. Returns its ticket, and the receiver of its permit.
+    /// Adds a waiter, which becomes late after half of its remaining time. Returns its ticket, and the receiver of its
+    /// permit.
     fn push(
         &mut self,
         origin: CallOrigin,
@@ -211,7 +213,10 @@ impl State {
         Some(newest)
     }
 
-    /// Removes the first waiter that is not late, of the connection whose turn it is.
+    /// Removes the first waiter that is not late, of the connection whose turn it is. Returns `None` if there is none.
+    ///
+    /// Late waiters that it passes lose their turn but stay in `waiters`, where `pop` can still pick them as the
+    /// newest.
     fn pop_in_turn(&mut self, now: Instant) -> Option<Waiter> {
         let turns = self.turns.as_mut()?;
         loop {
@@ -246,7 +251,8 @@ impl Drop for FairPermit {
 }
 
 impl Drop for LeaveOnDrop<'_> {
-    /// Counts the call as not served if it has waited for a while, and logs a rate-limited warning.
+    /// Removes the call from the waiters. If it has waited for at least `UNSERVED_WAIT_MIN`, counts it as not served,
+    /// makes `pop` prefer the newest call once, and logs a rate-limited warning.
     fn drop(&mut self) {
         let mut state = self.semaphore.state.lock();
         let was_waiting = state.waiters.remove(&self.ticket).is_some();

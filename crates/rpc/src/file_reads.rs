@@ -42,7 +42,8 @@ pub(crate) struct FileThreads {
 }
 
 impl FileThreads {
-    /// Allows one thread for each MiB of the event log's budget, which is a share of the memory limit.
+    /// Creates the pool. The event log's budget is a share of the memory limit, so it serves to scale the pool to
+    /// that limit: one thread for each MiB of `event_log_bytes`, between `THREADS_MIN` and `THREADS_MAX`.
     pub(crate) fn new(registry: &Registry, event_log_bytes: usize) -> Arc<Self> {
         let event_log_mib = event_log_bytes >> 20;
         let count = event_log_mib.clamp(THREADS_MIN, THREADS_MAX);
@@ -112,8 +113,10 @@ impl FileReads {
         self.push(origin, Some(room), read)
     }
 
-    /// Adds `read` to the queue of its connection, and returns the future of its result. The queue keeps the first `room`
-    /// that it gets.
+    /// Adds `read` to the queue of its connection, and returns the future of its result.
+    ///
+    /// `room` tells how much send buffer space the connection has. That is the same for all its calls, so the queue
+    /// keeps only the first one that it gets.
     fn push<T: Send + 'static, F: FnOnce(Room) -> T + Send + 'static>(
         self: &Rc<Self>,
         origin: CallOrigin,
@@ -181,7 +184,8 @@ impl FileReads {
         for hand_over in hand_overs {
             hand_over();
         }
-        // The callers count their responses before the permit lets another job check the room.
+        // Let the callers queue their responses before the permit is released, so that the next job sees the remaining
+        // room.
         tokio::task::yield_now().await;
         self.with_queue(origin, |queue| {
             queue.jobs -= 1;
@@ -193,7 +197,8 @@ impl FileReads {
 }
 
 impl Queue {
-    /// Takes the reads for a new job. Also returns the room that the connection has for their responses.
+    /// Takes the reads for a new job. Also returns the room that the connection has for their responses. If only one
+    /// tiny response fits, the job gets one read, because all reads of a job are given the same room.
     fn take_batch(&mut self) -> (VecDeque<Read>, Room) {
         self.has_new_job = false;
         let room = match &self.room {

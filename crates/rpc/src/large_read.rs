@@ -98,7 +98,8 @@ impl LargeRead {
         Ok(large_read)
     }
 
-    /// Pins the revision by calling `pin`. Measures nothing yet.
+    /// Pins the revision by calling `pin`, and decides whether to try to keep the key-values in memory. Measures
+    /// nothing yet.
     async fn begin(
         pool: &BlockingPool,
         pin: Arc<impl Fn(ReadLimit) -> Result<PinnedRead, Error> + Send + Sync + 'static>,
@@ -108,6 +109,7 @@ impl LargeRead {
         let pin_and_check = move || {
             let read = pin(LARGE_READ)?;
             // Detect early that the values will not fit into memory. Otherwise they would be read twice.
+            // Only a read of a single range is checked. For several ranges, `keep` finds out while they are measured.
             let is_too_large = match &read.cursors()[..] {
                 [only] => only.is_larger_than(kept_bytes_max)?,
                 _ => false,

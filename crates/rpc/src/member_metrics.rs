@@ -19,6 +19,7 @@ pub fn member_source(
         write_own_requests(&handles, text);
         write_leases(&handles, text);
         if is_3_8_or_later(&server_version) {
+            // etcd 3.8 has this metric. Nothing is recorded in it here, so it is written with empty buckets.
             text.etcd_metric("etcd_disk_backend_defrag_blocking_duration_seconds")
                 .histogram(&[], &HistogramSnapshot::empty(0.1, 2.0, 13));
         }
@@ -30,7 +31,8 @@ pub(crate) fn is_3_8_or_later(server_version: &str) -> bool {
     !server_version.starts_with("3.7.")
 }
 
-/// Writes the member's Raft role, and the counters of proposals, read indexes and learner promotions.
+/// Writes the member's Raft role, the counters of proposals, read indexes and learner promotions, and whether the
+/// member has lost its files or lags behind.
 fn write_raft(handles: &Handles, text: &mut TextEncoder) {
     let view = &handles.view;
     let metrics = view.metrics();
@@ -193,6 +195,7 @@ fn write_own_requests(handles: &Handles, text: &mut TextEncoder) {
     }
 }
 
+/// Writes the counters of granted, revoked, renewed and expired leases, and the histogram of granted TTLs.
 fn write_leases(handles: &Handles, text: &mut TextEncoder) {
     let metrics = handles.view.metrics();
     for (name, count) in [

@@ -133,7 +133,7 @@ impl Mailboxes {
 }
 
 impl ReplySink for Mailboxes {
-    /// Sorts the results by the thread in their token, and puts them into its inbox.
+    /// Groups the results by the thread that their tokens name, and puts each group into that thread's inbox.
     fn deliver(&mut self, replies: Vec<(Token, SubmitResult)>) {
         if let [only_mailbox] = &*self.inboxes {
             return only_mailbox.put(replies);
@@ -151,7 +151,7 @@ impl ReplySink for Mailboxes {
         }
     }
 
-    /// Wakes the threads that the new state concerns.
+    /// Wakes the watch driver of each thread for which the store has just published watched events.
     fn published(&mut self) {
         for mailbox in &*self.inboxes {
             if mailbox.event_signal.is_raised() {
@@ -207,6 +207,8 @@ pub(crate) struct RaftClient {
 }
 
 impl RaftClient {
+    /// Creates the client of connection thread number `thread`. If `mailboxes` has one limit for the waiting writes of
+    /// all threads, `limits` is adapted to it.
     pub(crate) fn new(
         thread: usize,
         queue: Arc<dyn RequestQueue>,
@@ -248,7 +250,7 @@ impl RaftClient {
     }
 
     /// Proposes a request that may change keys, as [`Self::propose`] does. The revision that it creates is reported with
-    /// `author`.
+    /// `author`. The future fails with "too many requests" if too many requests wait, or if admission refuses this one.
     pub(crate) fn propose_by(
         self: &Rc<Self>,
         author: Option<Author>,
@@ -343,10 +345,12 @@ impl RaftClient {
         .await;
     }
 
-    /// Delivers results to their waiters and sends queued submissions to the raft loop.
+    /// Delivers results to their waiters, admits the waiting writes that may now pass, and sends queued submissions to
+    /// the raft loop. Also records the peak number of waiters, and shares the cost of waiting writes with the other
+    /// threads.
     ///
-    /// Registers the calling task to be woken again. It then runs after the tasks that are already runnable, which is
-    /// what makes the batches.
+    /// Registers the calling task to be woken again. It then runs after the tasks that are already runnable, so their
+    /// submissions form one batch.
     fn exchange_batches(&self, cx: &Context<'_>) {
         let mailbox = &self.mailboxes.inboxes[self.thread];
         mailbox.waker.register(cx.waker());
@@ -358,6 +362,7 @@ impl RaftClient {
         self.deliver_results(mailbox);
         let has_finished = self.admit_queued();
         if !has_finished {
+            // Admission has paused after many refusals. Continue once the other tasks of the thread have run.
             cx.waker().wake_by_ref();
         }
         self.share_waiting_cost();
@@ -486,6 +491,8 @@ impl ProposalFuture {
     }
 
     /// Extends the call's replication period in its notes up to now. Returns the whole duration of this request.
+    ///
+    /// `submitted` is the time at which the request went to the raft loop, or `None` if it has never passed admission.
     fn note_end(&self, submitted: Option<Instant>) -> Duration {
         let now = Instant::now();
         let mut notes = self.result.client.notes.borrow_mut();
@@ -500,6 +507,7 @@ impl ProposalFuture {
 }
 
 impl Drop for ProposalFuture {
+    /// Ends the replication period in the call's notes if the caller leaves before there is a result.
     fn drop(&mut self) {
         if self.result.token.is_some() {
             self.note_end(self.submitted());
@@ -510,8 +518,9 @@ impl Drop for ProposalFuture {
 impl Future for ProposalFuture {
     type Output = Result<ApplyResult, Status>;
 
+    /// Polls for the result. When it is ready, records the duration in the metrics and the outcome in the call's notes.
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        // This comes first, because a ready result frees the slot that has the time.
+        // Read the submission time first. It is stored in the waiter's slot, which is freed when the result is ready.
         let submitted = self.submitted();
         let result = ready!(Pin::new(&mut self.result).poll(cx));
         let took = self.note_end(submitted);

@@ -35,7 +35,8 @@ pub(crate) struct SharedResources {
 pub(crate) struct ResourceSlot(Mutex<Weak<SharedResources>>);
 
 impl ResourceSlot {
-    /// Returns the resources of the running services, or new ones if there are none.
+    /// Returns the resources of the running services, or new ones if there are none. `event_log_bytes`, the budget of
+    /// the event log, determines the number of file threads.
     pub(crate) fn share(
         &self,
         registry: &Registry,

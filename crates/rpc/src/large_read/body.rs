@@ -71,7 +71,8 @@ impl PinnedRemainder {
         Pieces::new(receiver, self.len)
     }
 
-    /// Returns a new reader, positioned at the first of the remaining bytes.
+    /// Returns a new reader, positioned at the first of the remaining bytes. Each range has a cursor and an entry in
+    /// `tails`.
     fn reader(&self) -> PieceReader {
         let ranges = self.read.cursors().into_iter().zip(&self.tails);
         let unread = |(cursor, tail): (_, &Bytes)| UnreadRange {
@@ -91,6 +92,7 @@ impl Remainder for PinnedRemainder {
         self.len
     }
 
+    /// Reads all pieces at once, on the calling thread. Fails if their length differs from the one that was announced.
     fn read_all(&self) -> Result<Vec<Message>, Status> {
         let mut reader = self.reader();
         let mut pieces = Vec::new();

@@ -21,7 +21,8 @@ pub(crate) struct WriteSource<'a> {
     pub(crate) key: &'a [u8],
 }
 
-/// Writes that were not shed, and whose calls have not started: the least cost that they have, by flow.
+/// Writes that `try_shed` has let through and whose calls have not started yet, so that admission does not count them.
+/// Holds a lower bound of their cost for each flow.
 #[derive(Default)]
 pub(crate) struct PassedWrites(Vec<(Flow, u64)>);
 
@@ -47,7 +48,8 @@ impl PassedWrites {
 
 impl RaftClient {
     /// Submits a proposal if it may pass now. Otherwise keeps it until its turn, when `exchange_batches` submits it. It counts
-    /// towards the connection of `origin`.
+    /// towards the connection of `origin`. A proposal without a cost, such as a compaction, bypasses admission, as all
+    /// do if admission is disabled.
     ///
     /// # Errors
     /// Returns the reason if the proposal is refused, which is counted in the metrics.
@@ -89,6 +91,7 @@ impl RaftClient {
                 author,
             };
             let ticket = admission.push(flow, cost, timeout_us, Box::new(write));
+            // `None` marks the write as not admitted yet. `admit_queued` sets the time later.
             self.waiters.borrow_mut().set_admitted(token, None);
             Stage::Queued(ticket)
         };
@@ -101,8 +104,9 @@ impl RaftClient {
         self.admission.borrow().is_overloaded()
     }
 
-    /// Returns true, and counts the write as refused, if [`RaftClient::propose`] would refuse it at once behind the
-    /// writes in `passed`. Otherwise adds it to `passed` if other writes wait for admission.
+    /// Decides, before its call starts, whether a write can be refused. Returns true, and counts the write as refused,
+    /// if [`RaftClient::propose`] would refuse it at once behind the writes in `passed`. Otherwise adds it to `passed`
+    /// if other writes wait for admission.
     pub(crate) fn try_shed(&self, write: &WriteSource<'_>, passed: &mut PassedWrites) -> bool {
         let mut admission = self.admission.borrow_mut();
         if let Err(refusal) = check_input_backlog(&mut admission, write.origin.backlog) {
@@ -192,7 +196,7 @@ impl RaftClient {
     fn refuse(&self, refusal: AdmissionError, proposal: &Proposal, origin: CallOrigin) {
         self.count_refusal(refusal, &WriteSource::of(proposal, origin));
         let error = match refusal {
-            // Only the server's own time limit can have ended the call.
+            // The client has set no deadline, so the server's own request timeout has expired.
             AdmissionError::Expired if origin.deadline.is_none() => Error::Timeout,
             refusal => refusal.into(),
         };

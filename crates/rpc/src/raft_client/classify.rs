@@ -39,7 +39,7 @@ fn count_operations(txn: &TxnRequest) -> u64 {
 }
 
 /// Returns the flow in which a write waits for admission: its connection, and a group by user and key prefix.
-/// `connection` must be even.
+/// `connection` must be even, because the odd number after it is used for leases.
 ///
 /// Grants and revocations of leases count as a connection of their own, so that they do not wait behind the client's
 /// other writes.
@@ -54,6 +54,8 @@ pub(super) fn flow(connection: u64, proposal: &Proposal) -> Flow {
 }
 
 /// Returns the flow of a write to `key`. `user` is empty without authentication.
+///
+/// Writes of a connection share a flow if they have the same user and the same first two key segments.
 pub(super) fn of_key(connection: u64, user: &str, key: &[u8]) -> Flow {
     let (first_segment, two_segments) = prefixes(key);
     // Without authentication, the first segment of the key stands in for the user.

@@ -32,7 +32,8 @@ pub(crate) enum Outcome {
 }
 
 impl Outcome {
-    /// Returns the outcomes of the operations with these results, also of nested ones.
+    /// Returns the outcomes of the operations with these results, in depth-first order: a nested transaction is
+    /// followed by its own operations. Empty operations are left out.
     pub(crate) fn all(responses: &[OpResult]) -> Vec<Self> {
         let keys = |scanned, records: &[Bytes]| Self::Keys {
             scanned,

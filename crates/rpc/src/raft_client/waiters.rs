@@ -76,14 +76,15 @@ impl Waiters {
         slot.map_or(Stage::Submitted, |s| std::mem::replace(&mut s.stage, stage))
     }
 
-    /// Notes that a request waits for admission, or the time at which that has ended.
+    /// Records the time at which a request has passed admission, or with `None` that it still waits for admission.
     pub(super) fn set_admitted(&mut self, token: Token, at: Option<Instant>) {
         if let Some(slot) = self.slot(token) {
             slot.admitted = Some(at);
         }
     }
 
-    /// Returns the time at which a request that was made at `started` has passed admission, if it has.
+    /// Returns the time at which a request has passed admission: `started`, the time of the request, if it did not have
+    /// to wait, and `None` while it waits.
     pub(super) fn submitted(&self, token: Token, started: Instant) -> Option<Instant> {
         self.slots
             .get(slot_of(token))?

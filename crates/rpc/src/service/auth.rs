@@ -54,6 +54,7 @@ pub(super) fn authenticate(
     let context = context.clone();
     Ok(UnaryResponse::later(async move {
         let mut time_budget = TimeBudget(Duration::from_millis(context.request_timeout_ms()));
+        // Catch up first, so that the password is checked against the latest auth state.
         time_budget.wait_for(context.own_read_index()).await?;
         let pool = context.pool(&call);
         loop {
@@ -98,7 +99,8 @@ async fn sign_token(context: &Context, user: String, revision: u64) -> Result<St
     let auth = context.auth().clone();
     let name = user.clone();
     let now_ms = context.now_ms();
-    // The slower hash before it limits the signatures. A second wait for a permit could waste that hash.
+    // This takes no permit: the slower password hash before it already limits the rate of signatures, and a call that
+    // timed out in a second wait would have wasted that hash.
     let signing = context
         .resources
         .threads
@@ -257,7 +259,8 @@ fn check_name(name: &str) -> Result<(), Status> {
     Err(Status::new(Code::InvalidArgument, text))
 }
 
-/// Encodes a response. All responses that report only success have the same format: a header in field 1.
+/// Encodes the response to `method`. All responses that report only success have the same format, a header in field 1,
+/// so `AuthEnableResponse` stands for all of them.
 fn response(context: &Context, method: Method, revision: i64, answer: AuthResponse) -> Message {
     let header = Some(context.header(revision));
     match answer {

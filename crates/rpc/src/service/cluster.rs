@@ -134,9 +134,10 @@ async fn change_members(
 }
 
 /// Probes the peer URLs of an added or updated member, and fails if another member responds there. URLs that are
-/// written exactly like those of another member pass, since the raft loop rejects them.
+/// written exactly like those of another member pass, since the raft loop rejects them. So do URLs that cannot be
+/// probed.
 ///
-/// Differs from etcd: etcd would treat that member as two.
+/// Differs from etcd: etcd compares only the text of URLs, and would treat one process as two members.
 pub(super) async fn reject_urls_in_use(
     context: &Context,
     change: &MemberChange,
@@ -222,6 +223,7 @@ async fn promote(context: &Context, call: &Call, id: MemberId) -> Result<Vec<pb:
             }
         },
         |client, leader, timeout| client.promote(leader, id, token.clone(), timeout),
+        // A promotion is not sent to a new leader while the old one may still respond.
         false,
     );
     promoted.await?.map_err(|error| match error {

@@ -211,7 +211,8 @@ impl Context {
         Ref::map(self.stores(), |current| &current.reader)
     }
 
-    /// Runs a small read on this thread. If it needs the file, runs it again on a file thread.
+    /// Runs a small read on this thread. If it needs the database file, runs it again on a file thread. The inner
+    /// result is that of the read; the outer one is an error only if the runtime shuts down.
     pub(crate) async fn read<T: Send + 'static>(
         &self,
         origin: CallOrigin,
@@ -283,6 +284,7 @@ impl Context {
     }
 
     /// Identifies the caller as [`Context::try_identity`] does, but returns the auth store's error instead of a status.
+    /// Returns `None` if the token names a log index that this member has not applied yet.
     fn try_resolve_identity(&self, call: &Call) -> Option<Result<Identity, quorate_auth::Error>> {
         let auth = self.auth();
         if !auth.is_enabled() {
@@ -311,7 +313,9 @@ impl Context {
             if let Some(identity) = self.try_resolve_identity(call) {
                 return identity;
             }
-            // A token beyond the read index is from another log, such as that before a restore or a promotion.
+            // Catch up with the leader. If the token's index is still not applied then, it is from another log, such as
+            // that before a restore or a promotion, and more waiting would not help. Without a read index, poll and try
+            // again.
             if Box::pin(self.own_read_index()).await.is_ok() {
                 return identify(self.auth(), self.now_ms(), call, self.certificate(call));
             }
@@ -320,8 +324,9 @@ impl Context {
         }
     }
 
-    /// Checks the caller's permission against the local auth store, before the request is proposed or served. Not for
-    /// operations that depend on the keys of a lease.
+    /// Checks the caller's permission against the local auth store, before the request is proposed or served
+    /// (`Stage::Door`). Not for operations that depend on the keys of a lease, since it reports every lease as having
+    /// none.
     pub(crate) fn authorize(
         &self,
         identity: &Identity,
@@ -332,7 +337,8 @@ impl Context {
             .authorize(identity, Stage::Door, operation, |_| Vec::new())?)
     }
 
-    /// Returns true if the member knows a leader. That of a shadow's data is the leader of its source.
+    /// Returns true if the member knows a leader. A shadow, which copies another cluster, must also be in contact with
+    /// it.
     pub(crate) fn has_leader(&self) -> bool {
         self.handles.view.leader().0 != 0
             && !self.shadow.as_ref().is_some_and(|link| link.is_cut_off())
@@ -344,7 +350,8 @@ impl Context {
         view.reads_are_linearizable() && !view.is_shadow()
     }
 
-    /// Waits until reads of the keys are linearizable with respect to this call.
+    /// Waits until reads of the keys are linearizable with respect to this call. A shadow copies its keys from another
+    /// cluster, so it waits until it has caught up with that cluster, instead of for a read index of its own.
     pub(crate) async fn read_index(&self) -> Result<(), Status> {
         let Some(link) = self.shadow.as_ref() else {
             return self.own_read_index().await;
@@ -355,7 +362,8 @@ impl Context {
             .map_err(|reason| Status::new(Code::Unavailable, reason))
     }
 
-    /// Waits until this member has applied all that its own cluster had committed at this call.
+    /// Waits until this member has applied all that its own cluster had committed at this call. The time of the wait is
+    /// added to the call's statistics.
     pub(crate) async fn own_read_index(&self) -> Result<(), Status> {
         if self.handles.view.reads_are_linearizable() {
             return Ok(());
@@ -443,7 +451,9 @@ impl Context {
         });
     }
 
-    /// Returns the time at which [`Context::tick`] has work that cannot wait for the tick of an idle thread.
+    /// Returns the time at which [`Context::tick`] has work that cannot wait for the tick of an idle thread: now while
+    /// writes wait for admission, else the next timer of the watch hub or, without a leader, the next check of the
+    /// leader watchdog. Returns `u64::MAX` if there is no such work.
     pub(crate) fn next_tick_ms(&self, now_ms: u64) -> u64 {
         if self.raft_client.needs_ticks() {
             return now_ms;

@@ -13,7 +13,8 @@ pub(super) fn as_verified_user(call: &Call, name: &str) -> Call {
     call
 }
 
-/// Returns the name under which a call is logged: its user, or else the common name of its certificate.
+/// Returns the name under which a call is logged: the user of its token, or an empty name if the token is invalid.
+/// Without a token or with auth disabled, it is the common name of the call's certificate, if any.
 pub(super) fn name_of_caller(auth: &AuthReader, now_ms: u64, call: &Call) -> String {
     match &call.metadata.token {
         Some(token) if auth.is_enabled() => {
@@ -27,6 +28,8 @@ pub(super) fn name_of_caller(auth: &AuthReader, now_ms: u64, call: &Call) -> Str
 }
 
 /// Returns the user that a call has proved to be, or an empty name. Unlike [`identify`], it logs nothing.
+///
+/// The certificate of a JSON gateway proves nothing, because the gateway forwards the calls of others.
 pub(super) fn verified_user(context: &Context, call: &Call) -> String {
     let is_user = |certificate: &ClientCertificate| !certificate.is_of_gateway;
     let has_proof = call.metadata.token.is_some() || context.certificate(call).is_some_and(is_user);
@@ -37,8 +40,9 @@ pub(super) fn verified_user(context: &Context, call: &Call) -> String {
     }
 }
 
-/// Returns the identity of the caller. A token takes precedence over the certificate, even an invalid token. `certificate` is
-/// that of the call, or `None` without `client-cert-auth`.
+/// Returns the identity of the caller. A user that was set by `as_verified_user` comes first. Otherwise a token takes
+/// precedence over the certificate, even an invalid token. `certificate` is that of the call, or `None` without
+/// `client-cert-auth`.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/v3_server.go `AuthInfoFromCtx`.
 pub(super) fn identify(

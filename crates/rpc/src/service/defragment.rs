@@ -78,6 +78,7 @@ pub(super) fn defragment(context: &Rc<Context>, call: &Call) -> UnaryResponse {
 async fn run(context: Rc<Context>, permit: OwnedSemaphorePermit) -> Result<Message, Status> {
     let log = &context.options.defragment_log;
     let backend = context.handles.live.backend();
+    // While this guard lives, the metrics and, if so configured, the health service report the defragmentation.
     let in_progress = context.registry.maintenance().begin_defragment();
     let begun = Instant::now();
     log.notify(&DefragmentEvent::Started(backend.sizes()));
@@ -89,7 +90,7 @@ async fn run(context: Rc<Context>, permit: OwnedSemaphorePermit) -> Result<Messa
         let ((), started) = background.run_step(&mut throttle, (), begin).await?;
         match started {
             Ok(job) => break run_steps(&context, &mut throttle, job).await?,
-            // The server is defragmenting by itself. Try again when that has ended.
+            // An automatic defragmentation is running. Try again until it has ended.
             Err(Error::Defragmenting) if context.is_serving() => {
                 tokio::time::sleep(BUSY_PAUSE).await
             }
@@ -159,7 +160,7 @@ async fn run_steps(
             Err(error) => return Ok(Err(error)),
         };
     }
-    // Dropping an unfinished job may wait for a flush.
+    // The member stops. Drop the unfinished job on the blocking pool, because that may wait for a flush.
     let drop_job = |job: &mut Option<DefragmentJob>| drop(job.take());
     background.run_step(throttle, Some(job), drop_job).await?;
     Err(Status::STOPPED)

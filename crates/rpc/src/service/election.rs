@@ -39,6 +39,7 @@ pub(super) async fn campaign(mut caller: Caller, body: Bytes) -> Result<Message,
     }
     if !added.is_first {
         let header = caller.wait_until_first(&queue, &entry).await?;
+        // There is no header if the candidate's own key was deleted meanwhile, as when its lease ends.
         if header.is_none() {
             return Err(Status::NOT_ELECTED);
         }
@@ -129,7 +130,10 @@ pub(super) async fn observe(
     }
 }
 
-/// Sends the key-value of each leader of the election, and its changes.
+/// Sends the key-value of each leader of the election, and its changes, until a read or a send fails.
+///
+/// Returns `Ok` only if the first read fails, for which etcd reports no error either. The first read verifies the
+/// caller's credentials, and the permission to read the candidates is checked again before each message.
 async fn send_leaders(
     caller: &mut Caller,
     observed: ObservedCall,
@@ -168,6 +172,7 @@ async fn send_leaders(
             send(header, leader).await?;
             send_changes(caller, key, revision, &send).await?;
         }
+        // The leader's key is deleted, or a watch was cancelled: read the current leader again.
         oldest = caller.read_until_served(kv::range, &range).await?;
     }
 }

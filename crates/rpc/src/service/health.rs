@@ -74,6 +74,7 @@ pub(super) async fn watch(
     while context.is_serving() {
         tokio::select! {
             () = context.stopping() => {}
+            // Defragmentations send no notification, so they must be polled for if they change the status.
             () = tokio::time::sleep(STATUS_POLL_INTERVAL), if context.options.unhealthy_while_defragmenting => {}
         }
         if status() != sent {

@@ -125,7 +125,11 @@ pub(super) async fn handle_request(context: &Context, request: &HttpRequest) -> 
     }
 }
 
-/// Responds with the revision at a time, and the time at which this member has applied it. The `query` may have the client's clock.
+/// Responds with the revision at `time_ms`, and the time at which this member has applied it, or with 404 if it is
+/// unknown.
+///
+/// `query` may have the client's clock, as `now=<ms>`. If it is too far from the member's, the request fails, because
+/// the time would select the wrong revision.
 fn revision_at(context: &Context, time_ms: u64, query: &str) -> HttpResponse {
     let times = context.handles.view.applied_times();
     let client_ms = query.strip_prefix("now=").and_then(|ms| ms.parse().ok());
@@ -165,8 +169,10 @@ fn version(context: &Context) -> HttpResponse {
     response(200, &[("content-type", "application/json")], body)
 }
 
-/// Reads one key without a permission check, to test that reads work. Unless `is_serializable`, the log must make
-/// progress and raft must return a read index first. The error is the text of the failure.
+/// Reads one key without a permission check, to test that reads work. The error is the text of the failure.
+///
+/// Unless `is_serializable`, the check also fails if the member has lost its files or lags behind, if its log makes no
+/// progress, or if raft returns no read index. A shadow must also catch up with the cluster that it copies.
 async fn check_read(context: &Context, is_serializable: bool) -> Result<(), String> {
     let begun = Instant::now();
     let request = pb::RangeRequest {
@@ -175,7 +181,8 @@ async fn check_read(context: &Context, is_serializable: bool) -> Result<(), Stri
         ..pb::RangeRequest::default()
     };
     let outcome = async {
-        // A liveness probe must pass, because a restart would close the last copy of the files.
+        // Liveness probes are serializable, and must pass even if the member's files were deleted: it still has them
+        // open, and a restart would lose that last copy.
         if !is_serializable {
             if let Some(cause) = context.handles.view.suspension() {
                 return Err(Status::new(Code::Unavailable, cause));
@@ -193,6 +200,7 @@ async fn check_read(context: &Context, is_serializable: bool) -> Result<(), Stri
             }
         }
         let range = context.reader().range(&request)?;
+        // The metrics need only the number of keys, so the response is left empty.
         Ok((Message::default(), range.kvs.len()))
     };
     match read_metrics::record_range(context, begun, &request, outcome.await) {
@@ -235,7 +243,11 @@ fn log_health_check(context: &Context, request: &HttpRequest, status: u16, outpu
     report_health(context, report);
 }
 
-/// Checks alarms, leader and a read for `/health`. Returns the reason of the first failure, or `None` if healthy.
+/// Checks alarms, damaged values, the leader and a read for `/health`, and logs the outcome. Returns the reason of the
+/// first failure, or `None` if healthy.
+///
+/// The query parameter `exclude` names alarms to ignore, and `serializable=true` skips the checks for damage and a
+/// leader.
 async fn unhealthy_reason(context: &Context, request: &HttpRequest) -> Option<String> {
     let excluded = query_values(request, "exclude");
     for alarm in &*context.handles.view.alarms() {
@@ -253,7 +265,7 @@ async fn unhealthy_reason(context: &Context, request: &HttpRequest) -> Option<St
     let is_serializable = query_values(request, "serializable")
         .first()
         .is_some_and(|v| v == "true");
-    // Liveness probes ask for a serializable check, and a restart would not help.
+    // Liveness probes ask for a serializable check. Damage must not fail them, because a restart would not repair it.
     if !is_serializable && is_worse_than_others(context) {
         report_health(context, HealthReport::ReadFailed(DAMAGED_VALUE.to_owned()));
         return Some(format!("RANGE ERROR:{DAMAGED_VALUE}"));
@@ -278,7 +290,10 @@ async fn unhealthy_reason(context: &Context, request: &HttpRequest) -> Option<St
 /// Maximum reported length of the names of checks that do not exist, in bytes.
 const UNKNOWN_CHECKS_MAX_BYTES: usize = 256;
 
-/// Runs checks of `/livez` or `/readyz` and answers with their results.
+/// Runs checks of `/livez` or `/readyz` and answers with their results: 200 if all pass, and 503 otherwise.
+///
+/// Query parameters: `exclude` skips a check, `verbose` lists the checks even if all pass, and `peers` also requires
+/// that the other members have reached this one.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/api/etcdhttp/health.go `newHealthHandler`.
 async fn run_checks(
@@ -365,7 +380,8 @@ async fn run_check(context: &Context, check: HealthCheck) -> Result<(), String> 
     }
 }
 
-/// Returns true if a current value may be damaged, and the others can serve all clients. A member that is needed stays ready.
+/// Returns true if a current value on this member may be damaged, and the other members can serve all clients. Only
+/// then does damage fail a health check, so that a member which the cluster cannot do without stays ready.
 fn is_worse_than_others(context: &Context) -> bool {
     let stores = context.stores();
     context.handles.view.is_dispensable()

@@ -46,6 +46,7 @@ impl KeyWatch {
                 }
             })
             .await;
+            // The hub leaves the events of a large response in the store. Such a response is always the last one.
             if let Some(last) = responses.pop_if(|last| last.events.is_deferred()) {
                 Box::pin(self.read_deferred(last, &mut responses)).await;
             }
@@ -59,10 +60,12 @@ impl KeyWatch {
         }
     }
 
-    /// Appends the events of a large response, or a cancellation if they cannot be read any more.
+    /// Reads the events of a large response from the store in steps, and appends them to `out`. Appends a cancellation
+    /// if they cannot be read any more.
     async fn read_deferred(&self, response: WatchResponse, out: &mut Vec<WatchResponse>) {
         let driver = &self.context.watch_driver;
         let watch_id = response.watch_id;
+        // `false` asks for whole messages instead of parts of one.
         let mut deferred = DeferredResponse::new(response, false).map(Box::new);
         while let Some(response) = deferred {
             tokio::task::yield_now().await;

@@ -103,7 +103,8 @@ pub(super) fn reject_over_quota(context: &Rc<Context>, call: &Call) -> UnaryResp
     })
 }
 
-/// Rejects a write that exceeds the quota. If its prefix is at a limit, it gets that error, and raises no alarm.
+/// Rejects a write that exceeds the quota. If it also exceeds a limit of its prefix, it gets that error instead, and
+/// raises no `NOSPACE` alarm, which would block the writes of all other prefixes too.
 fn reject_write_over_quota(context: &Rc<Context>, call: &Call, request: Request) -> UnaryResponse {
     if limits::active(context).is_none() {
         return reject_over_quota(context, call);
@@ -152,6 +153,8 @@ fn replicate(
         let context = context.clone();
         return UnaryResponse::later(async move {
             let applied = wait.await?;
+            // The ticket has reserved the write's share of the limits, which is only needed until the write has its
+            // result.
             drop(ticket);
             Ok(memory.attach_to(encode(&context, applied)))
         });
@@ -177,7 +180,8 @@ pub(super) fn panic_on_unexpected_result(applied: &ApplyResult) -> ! {
     unreachable!("the engine answers in kind, not with {applied:?}")
 }
 
-/// Handles `Put`: checks the quota and the request, and replicates it.
+/// Handles `Put`: checks the quota and the request, and replicates it. A put with `ignore_value` writes the stored
+/// value again. If that is large, the put first waits for its turn among such puts.
 pub(super) fn put(
     context: &Rc<Context>,
     call: &Call,
@@ -223,7 +227,7 @@ fn replicate_put(context: &Rc<Context>, call: &Call, request: pb::PutRequest) ->
     )
 }
 
-/// Handles `DeleteRange`.
+/// Handles `DeleteRange`: validates and replicates it. There is no quota check, since a deletion has no cost.
 pub(super) fn delete_range(
     context: &Rc<Context>,
     call: &Call,
@@ -244,7 +248,8 @@ pub(super) fn delete_range(
     Ok(replicate(context, call, request, size, encode))
 }
 
-/// Handles `Txn`. A transaction without writes is read locally, and does not enter the log.
+/// Handles `Txn`. A transaction without writes is read locally, and does not enter the log. One whose puts with
+/// `ignore_value` write large stored values again first waits for its turn among such requests.
 pub(super) fn txn(
     context: &Rc<Context>,
     call: &Call,
@@ -276,7 +281,8 @@ pub(super) fn txn(
     Ok(guard_and_replicate_txn(context, call, request))
 }
 
-/// Replicates a valid transaction with writes, unless it would crash members of etcd.
+/// Replicates a valid transaction with writes. If it may delete a key and then put it with `ignore_value` or
+/// `ignore_lease`, which crashes etcd members, it gets a guard that fails it before it comes to that.
 fn guard_and_replicate_txn(
     context: &Rc<Context>,
     call: &Call,

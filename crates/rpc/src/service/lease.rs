@@ -90,6 +90,7 @@ pub(super) async fn keep_alive(
     mut inbound: RequestStream,
     outbound: ResponseSink,
 ) -> Result<(), Status> {
+    // Counts a failure to send (`is_send`) or to receive in the metrics, unless the client has just left.
     let record_failure = |is_send, status: Status| {
         if status.code() != Code::Canceled {
             let api = StreamApi::LeaseKeepAlive;
@@ -116,7 +117,8 @@ pub(super) async fn keep_alive(
     }
 }
 
-/// Decodes and authorizes one keep-alive request, renews its lease, and encodes the response.
+/// Decodes and authorizes one keep-alive request, renews its lease, and encodes the response. The request counts as one
+/// read in the traffic statistics.
 async fn answer_keep_alive(
     context: &Rc<Context>,
     call: &Call,
@@ -165,9 +167,10 @@ async fn renew(context: &Context, id: LeaseId) -> Result<i64, Status> {
             other => Err(other),
         },
         |client, leader, timeout| client.renew_lease(leader, id, timeout),
+        // A renewal is idempotent, so it may go to a new leader while the old one has not responded.
         true,
     );
-    // An error of the leader means that the lease does not exist: after other errors the request was repeated.
+    // Only "lease not found" comes back as a rejection; `run_on_leader` retries while the leader is unavailable.
     Ok(renewed.await?.unwrap_or(0))
 }
 
@@ -193,6 +196,7 @@ async fn query_time_to_live(
             other => Err(other),
         },
         |client, leader, timeout| client.time_to_live(leader, id, keys, timeout),
+        // The request only reads, so it may go to a new leader while the old one has not responded.
         true,
     );
     Ok(response.await?.unwrap_or(LeaseTime {
@@ -223,7 +227,7 @@ pub(super) fn time_to_live(
         }
         let lease = query_time_to_live(&context, id, keys).await?;
         if keys {
-            // These keys may differ from the ones that were authorized above.
+            // The leader's keys may differ from the local ones that were authorized above.
             context
                 .authorize_keys(&identity, &operation, lease.keys.iter())
                 .await?;
@@ -241,7 +245,7 @@ pub(super) fn time_to_live(
 
 /// Handles `LeaseLeases`: lists the ids of all leases. The caller needs the permission for the keys of all of them.
 pub(super) fn leases(context: &Rc<Context>, call: Call) -> UnaryResponse {
-    /// Placeholder for all leases.
+    /// Placeholder id. The keys to check are those of all leases, which `None` selects below.
     const ALL: LeaseId = LeaseId(0);
     let context = context.clone();
     UnaryResponse::later(async move {

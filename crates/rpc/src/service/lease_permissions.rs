@@ -19,7 +19,7 @@ impl Context {
         operation: Operation<'_>,
         id: Option<LeaseId>,
     ) -> Result<(), Status> {
-        // An admin does not have to wait for the keys.
+        // An admin may access every key, so the keys need not be fetched from the raft loop.
         let admin = self
             .auth()
             .authorize_accesses(identity, &[Access::Admin], |_| Vec::new());

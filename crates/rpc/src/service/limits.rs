@@ -30,7 +30,8 @@ pub(super) fn active(context: &Context) -> Option<&Limiter> {
 
 /// Checks a write against the limits of its prefixes. The ticket must be kept until the write has its result.
 ///
-/// Returns `None` if the quota guard has not decided yet, which happens only with `may_wait`.
+/// Returns `None` if the quota guard, which keeps one prefix from filling the whole quota, has not decided yet. That
+/// happens only with `may_wait`.
 pub(super) fn try_admit(
     context: &Context,
     request: &Request,
@@ -41,6 +42,8 @@ pub(super) fn try_admit(
         return Some(Ok(Ticket::default()));
     };
     let auth = context.auth();
+    // The limiter admits a caller without permission, who must learn nothing about the limits. The write fails when
+    // applied.
     let is_permitted = || {
         !auth.is_enabled()
             || auth
@@ -84,8 +87,8 @@ pub(super) fn report(context: &Context, prefix: &[u8]) -> Vec<Limited> {
     })
 }
 
-/// Returns the rows of [`report`]. For the empty prefix, replaces those of the quota guard by the prefixes that it would block
-/// according to `sizes`.
+/// Returns the rows of [`report`]. For the empty prefix, `sizes` is the size tree of all keys, and the rows of the
+/// quota guard are replaced by the prefixes that it would block at these sizes.
 pub(super) fn report_with_prediction(
     context: &Context,
     prefix: &[u8],

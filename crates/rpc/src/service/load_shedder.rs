@@ -27,8 +27,9 @@ struct AdmissionFilter {
     passed: PassedWrites,
 }
 
-/// Creates a shedder, or returns `None` if the thread is not overloaded. Also returns `None` without a leader, since
-/// clients change to another member only if their calls fail for that reason.
+/// Creates a shedder, or returns `None` if the thread is not overloaded. Also returns `None` without a leader: calls
+/// must then fail with "no leader" instead of "too many requests", because only that makes clients switch to another
+/// member.
 pub(super) fn during_overload(context: &Rc<Context>) -> Option<LoadShedder> {
     if !context.raft_client.is_overloaded() || context.handles.view.leader().0 == 0 {
         return None;
@@ -45,7 +46,8 @@ impl WriteFilter for AdmissionFilter {
         Some(self.context.try_identity(call)?.ok()?.username)
     }
 
-    /// Returns true if `message` is a write that admission would refuse. It still counts in the traffic statistics.
+    /// Returns true if `message` is a write that admission would refuse, so that the caller rejects it without starting
+    /// a call. The refused write still counts in the traffic statistics.
     fn try_refuse(&mut self, call: &Call, user: &str, method: Method, message: &[u8]) -> bool {
         let Some(key) = key_of_write(method, message) else {
             return false;

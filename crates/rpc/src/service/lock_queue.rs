@@ -65,7 +65,9 @@ impl Caller {
         Ok(response)
     }
 
-    /// Runs `attempt`. For a verified user, repeats it if the auth store has changed while it ran.
+    /// Runs `attempt`, and repeats it while it fails because the auth store has changed meanwhile. This applies only
+    /// after `verify_with`, when each attempt gets the user's current permissions. With a token, the client must handle
+    /// the error.
     async fn with_current_permissions<R>(
         &self,
         attempt: impl AsyncFn() -> Result<R, Status>,
@@ -129,8 +131,9 @@ impl Caller {
         self.try_call(handler, request).await.map_err(without_code)
     }
 
-    /// Runs a read for a call that waits anyway, and repeats it while the cluster is overloaded or has no leader. The
-    /// key of a call that failed then could not be deleted.
+    /// Runs a read for a call that waits anyway, and repeats it while the cluster is overloaded or has no leader.
+    /// Failing the call instead would leave its key in the queue, since the deletion could not be replicated at such a
+    /// time either.
     pub(super) async fn read_until_served<R: Decodable>(
         &self,
         handler: Handler,
@@ -256,6 +259,7 @@ impl Caller {
                 Position::Deleted => return Ok(None),
                 Position::Behind { key, revision } => (key, revision),
             };
+            // Wait for the deletion of the next older key, or of the caller's own.
             let watch = self.open_watch();
             for key in [entry.key.clone(), older] {
                 watch.add(WatchCreate {

@@ -84,6 +84,7 @@ pub(super) fn warned_status_of(context: &Context) -> WarnedStatus {
         .alarms()
         .iter()
         .any(|alarm| alarm.alarm() == pb::AlarmType::Nospace);
+    // With a `NOSPACE` alarm the status reports an error already, so the warning would be redundant.
     let is_nearly_full = context.stores().quota.is_nearly_full() && !is_full;
     let is_damaged = context.stores().backend.known_damage().is_some();
     let conditions = [
@@ -180,6 +181,7 @@ pub(super) fn hash_kv(
         context.authorize(&identity, &Operation::Maintenance)?;
         let pool = context.pool(&call);
         let reader = context.reader().blocking();
+        // A compaction at the requested revision stores its hash when it ends, so wait for one that is running.
         wait_for_compaction(&context, request.revision).await;
         let started = Instant::now();
         let hash = pool

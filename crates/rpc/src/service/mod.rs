@@ -174,9 +174,10 @@ impl Services {
     }
 }
 
-/// Rejects a call if this member is a learner or a shadow that may not answer it, if its API version is invalid, or if it
-/// requires a leader and there is none. Except in the first two cases, counts the call by its API version. Removes what the
-/// handlers do not need, so that they copy less.
+/// Rejects a call if this member is a learner or a shadow (a read-only copy of another cluster) that may not answer it,
+/// if its API version is invalid, or if it requires a leader and there is none. A call that passes the first three
+/// checks is counted by its API version. Takes that version and the trace context out of `call`, so that its clones are
+/// cheaper.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/api/v3rpc/interceptor.go.
 fn admit(
@@ -205,7 +206,8 @@ fn admit(
     Ok(())
 }
 
-/// Passes a unary call to the handler of its method. Fails if the call is rejected at once.
+/// Passes a unary call to the handler of its method. Fails if the call is rejected at once. A call of Quorate's own
+/// services is dispatched by `call.insight`, and `method` is then only a placeholder.
 fn start_unary(
     context: &Rc<Context>,
     method: Method,
@@ -287,6 +289,8 @@ impl Service for Services {
         insight::observe_unary(&self.context, method, call, body)
     }
 
+    /// Admits a stream and runs its handler. If the client requires a leader, the stream ends once there has been none
+    /// for several election timeouts.
     fn stream_call(
         &self,
         method: Method,

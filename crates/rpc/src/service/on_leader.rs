@@ -17,9 +17,9 @@ const FORWARD_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// Runs a request on this member, or on the leader if that is another one, until it succeeds or its time is over. The
 /// inner error is the leader's rejection of a forwarded request.
 ///
-/// `submission` creates the submission for the raft loop, and `extract` takes the response from the result. If another member
-/// leads, `forward` sends the request to it. If `may_repeat` is true, the request goes to a new leader while the old
-/// one may still respond.
+/// `submission` creates the submission for the raft loop, and `extract` takes the response from the result, or returns
+/// a result without one. If another member leads, `forward` sends the request to it. `may_repeat` is for idempotent
+/// requests: they go to a new leader at once, although the old one may still be handling them.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/v3_server.go LeaseRenew, leaseTimeToLive.
 pub(super) async fn run_on_leader<T>(

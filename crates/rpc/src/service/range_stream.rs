@@ -29,7 +29,8 @@ pub(super) async fn serve(
         .await
 }
 
-/// Validates and authorizes the request in `body`, and sends its chunks.
+/// Validates and authorizes the request in `body`, and sends its chunks. Each chunk is added to the traffic statistics.
+/// Fails after the last chunk if the auth store has changed meanwhile.
 async fn send(
     context: Rc<Context>,
     call: Call,
@@ -47,6 +48,8 @@ async fn send(
     let options = RangeStreamOptions {
         chunk_bytes: context.options.max_request_bytes,
     };
+    // Reads the next chunk on the blocking pool. Returns the stream and the chunk's number of keys along with the
+    // chunk.
     let read_on_pool = async |mut stream: RangeStream| {
         let pool = context.pool(&call);
         let view = context.handles.view.clone();

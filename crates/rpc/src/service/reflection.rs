@@ -123,7 +123,7 @@ impl Index {
         let mut seen = BTreeSet::from([name]);
         let mut descriptors = Vec::new();
         while let Some(name) = queue.pop_front() {
-            // A dependency that is not in the set is left out, and the client must know it.
+            // A dependency that is not in the set is left out. The client must have its own copy.
             let Some((bytes, dependencies)) = self.files.get(name) else {
                 continue;
             };

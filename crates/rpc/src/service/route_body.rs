@@ -21,7 +21,8 @@ pub(super) fn body(client: &ClientConnection, bytes: Vec<u8>) -> HttpBody {
     large_body(client, to_message(bytes))
 }
 
-/// Wraps the bytes of a response in one [`Message`].
+/// Wraps the bytes of a response in one [`Message`], which can hold a memory permit. This adds a gRPC length prefix,
+/// which `large_body` skips again.
 pub(super) fn to_message(bytes: Vec<u8>) -> Message {
     let mut message = MessageBuilder::with_capacity(0);
     message.begin(bytes.len());
@@ -42,6 +43,7 @@ impl Body for LargeBody {
     type Data = Bytes;
     type Error = BodyError;
 
+    /// Yields the next part of the body, of at most `PART_BYTES`.
     fn poll_frame(
         self: Pin<&mut Self>,
         _: &mut Context<'_>,

@@ -46,7 +46,7 @@ pub(super) async fn serve(
     let begun = Instant::now();
     let background = &context.resources.background;
     let mut throttle = Throttle::new(context.handles.view.clone());
-    // The image has at least the revision of this header.
+    // The header is created before the read transaction, so that the image has at least the header's revision.
     let header = context
         .header_since_3_8()
         .map(|header| context.whole_header(header.revision));
@@ -82,6 +82,7 @@ pub(super) async fn serve(
 }
 
 impl OutgoingSnapshot {
+    /// Begins to encode the image that `sizer` has measured completely. May read the database file.
     fn new(sizer: BboltSizer, header: Option<Header>) -> Result<Self, ImageError> {
         let image = sizer.finish()?;
         Ok(Self {

@@ -110,7 +110,9 @@ async fn yield_to_sockets() {
 }
 
 impl Stream {
-    /// Sends pending responses. Becomes ready with any other work. Sets `is_ended` after the caller's last request.
+    /// Sends queued responses while the client has room. Becomes ready with the work that needs an `await`: a request,
+    /// the next part of a large response, or a yield after `ITERATIONS_MAX` rounds. Sets `is_ended` after the caller's
+    /// last request.
     fn poll(
         &self,
         cx: &mut task::Context<'_>,
@@ -150,7 +152,8 @@ impl Stream {
         Poll::Ready(Ok(Work::Yield))
     }
 
-    /// Returns true if the stream does not pause, and its client has room. Otherwise registers the task to be woken.
+    /// Returns true if the stream does not pause, and its client has room. Otherwise registers the task to be woken. A
+    /// stream without unread bytes may also send while other streams have used up the room, up to a higher limit.
     fn may_send(&self, cx: &mut task::Context<'_>, outbound: &ResponseSink) -> bool {
         self.pause.poll(cx).is_ready()
             && (outbound.may_pass_unread_streams() || outbound.poll_ready(cx).is_ready())
@@ -178,7 +181,8 @@ impl Stream {
         Ok(true)
     }
 
-    /// Reads and sends the next part of a large response, unless other streams take the room first.
+    /// Reads and sends the next part of a large response. If other streams have taken the client's room during the wait
+    /// for memory, puts the response back instead, for `poll` to retry.
     async fn send_deferred(
         &self,
         response: Box<DeferredResponse>,
@@ -259,19 +263,21 @@ impl Stream {
             // Like etcd, ignores unknown requests.
             None => {}
         }
-        // The client may wait for this response before its next request.
+        // End a pause after a burst, because the client may wait for the response before it sends its next request.
         self.pause.end();
         self.context.watch_driver.schedule();
         Ok(())
     }
 
-    /// Creates a watcher, or reports in the stream that it is rejected.
+    /// Creates a watcher, or reports in the stream that it is rejected. Records the request in the statistics and the
+    /// audit log.
     ///
     /// A negative start revision is rejected before permissions are checked.
     ///
     /// Source: etcd v3.7.1 server/etcdserver/api/v3rpc/watch.go `recvLoop`.
     async fn create(&self, request: pb::WatchCreateRequest) {
         if request.start_revision > 0 {
+            // After a restart many watchers resume at once, so only a few are let through at a time.
             self.context.watch_driver.wait_to_resume().await;
         }
         let permitted = if request.start_revision >= 0 {

@@ -150,8 +150,8 @@ impl WatchDriver {
         driver
     }
 
-    /// Advances the hub after each event signal, and after each [`WatchDriver::schedule`], as long as the
-    /// thread lives.
+    /// Advances the hub after each event signal, after each finished file read, and after each
+    /// [`WatchDriver::schedule`], as long as the thread lives. Also passes the event signal on to the v2 API.
     pub(super) async fn run(&self, raft_client: &RaftClient) {
         poll_fn(|cx| {
             *self.driver_waker.borrow_mut() = Some(cx.waker().clone());
@@ -163,6 +163,7 @@ impl WatchDriver {
             if self.is_due.get() && self.pause.poll(cx).is_ready() {
                 let has_more = self.advance();
                 self.is_due.set(has_more);
+                // The hub may have requested new file reads.
                 self.poll_reads(cx);
                 if self.is_due.get() {
                     // This wakes the task again, but only after the runtime has polled the sockets.
@@ -174,7 +175,8 @@ impl WatchDriver {
         .await;
     }
 
-    /// Starts the file reads that the hub has requested, and returns the finished ones to it.
+    /// Starts the file reads that the hub has requested, and returns the finished ones to it. Stops the member if a
+    /// read could not be run.
     fn poll_reads(&self, cx: &mut task::Context<'_>) {
         let mut hub = self.hub.borrow_mut();
         let mut running = self.running_reads.borrow_mut();
@@ -209,10 +211,10 @@ impl WatchDriver {
         stream
     }
 
-    /// Takes the next responses of a stream.
+    /// Takes the next responses of a stream. Schedules the driver if the hub can continue now that the stream has room.
     pub(super) fn take(&self, stream: StreamId) -> Vec<WatchResponse> {
         let responses = self.hub.borrow_mut().take(stream, TAKE_MAX_BYTES);
-        // If it is due already, a wake-up would end its wait for the sockets.
+        // A driver that is due already is yielding to the sockets, and a wake-up would cut that short.
         if !self.is_due.get() && self.hub.borrow().has_work() {
             self.schedule();
         }
@@ -234,13 +236,16 @@ impl WatchDriver {
         }
     }
 
-    /// Waits for the turn of a watcher with a start revision. After a restart all of them resume at once, and each step of another
-    /// client's call would wait for all their connections.
+    /// Waits until a watcher with a start revision may be created, so that only `RESUMES_PER_TURN` resume between two
+    /// polls of the sockets. After a restart all watchers resume at once, and would otherwise delay the calls of other
+    /// clients.
     pub(super) async fn wait_to_resume(&self) {
         wait_for_turn(&self.resume_permits).await;
     }
 
-    /// Waits until the next part of a large response may be read. The result stands for its memory until it is sent.
+    /// Waits until the next part of a large response may be read. The caller keeps the returned guard until the part is
+    /// sent. It reserves room among the unread responses, or, if there is none, lets only one such part be read at a
+    /// time.
     pub(super) async fn wait_to_read_part(&self, call: &Call) -> impl Sized {
         wait_for_turn(&self.part_permits).await;
         match call.expect_response(self.options.stretch_bytes) {
@@ -313,6 +318,7 @@ impl WatchDriver {
             Ok(part) => return Ok((part, Some(response))),
             Err(error) => error,
         };
+        // A compaction only cancels this watcher, unless its message has begun. Any other error stops the member.
         if !matches!(error, Error::Compacted) {
             self.fail(&error);
         } else if let Some(cancellation) = hub.cancel_deferred(stream, &mut response) {
@@ -337,9 +343,9 @@ impl WatchDriver {
     }
 
     /// Advances the hub by a limited number of steps and wakes the streams that have output. Returns true if there is
-    /// more to do at once.
+    /// more to do at once. First moves the hub to the store of a new snapshot, and stops the member if a step fails.
     ///
-    /// A step with output is the last one. Further steps could fill a stream before it had a turn to send.
+    /// A step with output is the last one. Further steps could fill a stream's queue before it had a turn to send.
     fn advance(&self) -> bool {
         self.refresh_store();
         let mut hub = self.hub.borrow_mut();

@@ -25,7 +25,8 @@ pub(super) struct CommitWatchdog {
 }
 
 impl CommitWatchdog {
-    /// Records `now_ms` as the time of the last progress if the commit index has changed or no entry waits for it.
+    /// Records `now_ms` as the time of the last progress, unless entries wait to be committed and the commit index is
+    /// the same as at the previous check that found waiting entries.
     pub(super) fn check(&self, now_ms: u64, view: &MemberStatus) {
         // The appended index is read first. Otherwise it could be ahead just because the commit index was read earlier.
         let appended = view.appended();

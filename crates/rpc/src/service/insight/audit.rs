@@ -25,7 +25,8 @@ const UNDECIDED: [Status; 6] = [
     Status::TIMEOUT_WAIT_APPLIED_INDEX,
 ];
 
-/// Returns the author of a call's writes, if the member keeps authors. `user` is verified, or else empty.
+/// Returns the author of a call's writes, or `None` if the member keeps neither statistics nor an audit log. `user` is
+/// the verified user. If it is empty, the common name of the call's certificate is used.
 pub(in crate::service) fn author_of(context: &Context, call: &Call, user: &str) -> Option<Author> {
     let observer = context.observer.as_ref()?;
     if !observer.keeps_statistics && observer.insight.audit.is_none() {
@@ -60,7 +61,7 @@ fn user_of(observed: &ObservedCall) -> String {
     escape_start(name.as_bytes(), NAMED_BYTES_MAX)
 }
 
-/// Returns true if a call has failed, but may be applied all the same.
+/// Returns true if a call has failed with `error`, but its proposal has reached the raft loop and may still be applied.
 fn may_still_apply(observed: &ObservedCall, error: &Status) -> bool {
     let was_proposed = observed.notes.replicated.is_some();
     let has_caller_left = matches!(error.code(), Code::Canceled | Code::DeadlineExceeded);
@@ -72,8 +73,9 @@ fn may_still_apply(observed: &ObservedCall, error: &Status) -> bool {
 
 /// Returns the user towards whose rate limit the line of a call counts, or `None` if the line is not limited.
 ///
-/// There is no limit if the call may have had an effect, and its user may write some key, or read one if the call only reads.
-/// Such a user could fill the log in any case.
+/// There is no limit if the call may have had an effect, and its user may write some key, or read one if the call only
+/// reads (`level` is then `Level::All`). Such a user could fill the log in any case. A successful login counts towards
+/// the user who has logged in.
 fn limited_user(observed: &ObservedCall, level: Level, error: Option<&Status>) -> Option<String> {
     let may_have_effect = match error {
         Some(error) => may_still_apply(observed, error),
@@ -114,7 +116,10 @@ fn target_text(observed: &ObservedCall, request: &Described, head: Option<Respon
     }
 }
 
-/// Writes the audit line of a call that has ended. `succeeded` tells which branch a transaction has taken.
+/// Writes the audit line of a call that has ended, subject to the rate limit of `limited_user`.
+///
+/// `error` is the status of a failed call, and `head` has the first fields of a successful call's response. `succeeded`
+/// tells which branch a transaction has taken.
 pub(super) fn write_line(
     log: &AuditLog,
     unix_ms: u64,

@@ -51,7 +51,7 @@ impl Drop for TimedWait<'_> {
     }
 }
 
-/// Passes a unary call to its handler, and observes it.
+/// Passes a unary call to its handler, and records it in the statistics and the audit log when it ends.
 pub(in crate::service) fn observe_unary(
     context: &Rc<Context>,
     method: Method,
@@ -95,6 +95,8 @@ struct Running<T> {
 }
 
 impl<T> Drop for Running<T> {
+    /// Ends the call as canceled if the handler has not finished. The handler is dropped first, with the call's notes
+    /// in place, so that its unfinished waits are still added to them.
     fn drop(&mut self) {
         if let Some(handler) = self.handler.take() {
             self.observed.with_notes(|_| drop(handler));
@@ -104,8 +106,8 @@ impl<T> Drop for Running<T> {
 }
 
 impl ObservedCall {
-    /// Starts to observe a call. If it is audited, notes its user now, because the call may end that user's token or
-    /// permissions.
+    /// Starts to observe a call. If it is audited, notes now who its user is and whether that user may write any key,
+    /// because the call may end that user's token or permissions.
     pub(in crate::service) fn begin(
         context: &Rc<Context>,
         method: Method,
@@ -184,6 +186,7 @@ impl ObservedCall {
     }
 
     /// Records the finished call in the traffic statistics, the audit log and the list of slow calls, as far as each applies.
+    /// `result` has the response of a unary call, and `None` for a stream that has succeeded.
     fn end(&self, result: Result<Option<&Message>, &Status>) {
         let Some(observer) = self.context.observer.as_ref() else {
             return;
@@ -195,6 +198,7 @@ impl ObservedCall {
             scanned: amount(self.notes.scanned),
             ..Counts::default()
         };
+        // The calls that ask for the statistics are left out of them.
         let is_counted = observer.keeps_statistics && self.call.insight.is_none();
         // Only a call in the sample has a weight.
         let weight = observer.weigh(now, &counts).filter(|_| is_counted);
@@ -217,10 +221,12 @@ impl ObservedCall {
 
         let head = response.and_then(ResponseHead::of);
         let succeeded = match head {
+            // The field after the header of a `TxnResponse` is `succeeded`.
             Some(head) if self.method == Method::KvTxn => Some(head.number != 0),
             _ => None,
         };
         let mut request = Described::new(self.method, &self.body, succeeded, &self.notes.outcomes);
+        // `self.method` is only a placeholder for an insight call, so the level that was derived from it is wrong.
         if self.call.insight.is_some() {
             request.level = level;
         }
@@ -234,6 +240,7 @@ impl ObservedCall {
                 weight,
             );
         }
+        // The decoded request can have another level than its method: a read-only transaction is audited like a read.
         if let Some(log) = audit_log
             && request.level <= log.level
         {
@@ -262,14 +269,16 @@ impl ObservedCall {
         }
     }
 
-    /// Returns true if the call was denied, or its user has no permission at all. It must not push out the slow calls of others.
+    /// Returns true if the call was denied, or its user has no permission for any key. Such a call is not listed as
+    /// slow, so that an unauthorized client cannot push the calls of others out of the list.
     fn lacks_rights(&self, error: Option<&Status>) -> bool {
         let user = verified_user(&self.context, &self.call);
         error == Some(&Status::PERMISSION_DENIED)
             || !self.context.auth().has_any_permission(&user, false)
     }
 
-    /// Returns true if the call is among the slowest, or may still become so because its response is large.
+    /// Returns true if the call, which `took` so long, is a candidate for the list of the slowest calls. A call with a
+    /// large response is one, since the time to send it is not known yet. Methods that are slow by design never are.
     fn may_be_slow(&self, insight: &Insight, took: Duration, is_large: bool) -> bool {
         // These are slow by nature, and would push out the calls that should not be.
         let may_wait = matches!(
@@ -294,7 +303,11 @@ impl ObservedCall {
         insight.slow_calls.wants(now_ms, micros(took))
     }
 
-    /// Creates the record of a slow call, with its duration split into stages.
+    /// Creates the record of a slow call, with its duration split into stages. `result` is "ok" or the text of its
+    /// error.
+    ///
+    /// The replication time is split into the member's WAL syncs and applies during that period. The rest of it counts
+    /// as the wait for a quorum.
     fn slow_call(
         &self,
         observer: &Observer,
@@ -353,6 +366,7 @@ struct Sending {
 }
 
 impl Drop for Sending {
+    /// Adds the time of sending to the call, and records the call if it has taken at least `SLOW_MIN` in total.
     fn drop(&mut self) {
         let mut call = std::mem::take(&mut self.call);
         let send_us = micros(self.since.elapsed());

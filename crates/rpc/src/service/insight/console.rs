@@ -97,8 +97,8 @@ fn unavailable(status: &Status) -> Reserved {
 }
 
 impl Console {
-    /// Answers a request for a file at once. For an API call, reads the body, and runs the call until it ends or the client
-    /// disconnects.
+    /// Answers a request for a file at once. For an API call, reads the body within the memory budget for requests,
+    /// takes the credentials from the headers, and runs the call until it ends or the client disconnects.
     async fn route(&self, mut request: RouteRequest<'_>) -> Reserved {
         let name = match self.access.route(request.head, request.client.is_tls()) {
             Route::Done(response) => return (response, None),
@@ -124,12 +124,14 @@ impl Console {
                 Err(status) => return unavailable(&status),
             }
         }
-        // A small request that waits must not keep others from being read.
+        // A small request releases its memory here, so that it does not keep others from being read while it waits. A
+        // large one keeps it until the call ends.
         let _large_body = permit.finish();
         let mut call = request.call;
         let headers = &request.head.headers;
         call.metadata = Metadata::collect(|name| Some(headers.get(name)?.as_bytes()));
-        // As at the JSON gateway, the certificate may be that of a proxy.
+        // The certificate may be that of a proxy, as at the JSON gateway, so it names the user only if that is
+        // configured.
         if !self.options.has_cert_auth {
             call.certificate = None;
         }
@@ -150,7 +152,7 @@ impl Console {
             .map_or(0, |(_, values)| *values);
         let mut permit = None;
         if reserved_values > 0 {
-            // The calls of a request without a user are refused, so it gets no memory.
+            // Without a valid user the calls will be refused anyway, so no memory is reserved for them.
             let is_identified = match context.identity(&call).await {
                 Ok(identity) => !has_login || !identity.is_none(),
                 Err(_) => false,
@@ -242,7 +244,7 @@ impl Source for Caller<'_> {
 }
 
 impl Cluster for Caller<'_> {
-    /// Returns the changes of keys below `prefix` since the revision `after`. Needs the permission to read them.
+    /// Returns the changes of keys below `prefix` since the revision `after`. Needs the permission to read these keys.
     async fn changes(&self, prefix: &[u8], after: i64) -> Result<Changes, Failure> {
         let identity = self.context.identity(&self.call).await.map_err(failure)?;
         let range = prefix_request(prefix);
@@ -265,7 +267,8 @@ impl Cluster for Caller<'_> {
         changes.map_err(|error| failure(error.into()))
     }
 
-    /// Takes the keys from this member's lessor. A call would copy all of them, and fetch them from the leader.
+    /// Returns the keys of a lease, if the caller may read them. Takes them from this member's lessor, because a
+    /// `LeaseTimeToLive` call would fetch them from the leader and copy all of them.
     async fn lease_keys(&self, id: i64) -> Result<Vec<Bytes>, Failure> {
         let context = self.context;
         let id = LeaseId(id);
@@ -284,7 +287,8 @@ impl Cluster for Caller<'_> {
         Ok(keys)
     }
 
-    /// Lowers the limit until the page is a small read, or has one key.
+    /// Divides the limit of `request` by four until its result is small enough for the connection thread, or has one
+    /// key. Other errors are left to the real read.
     async fn fit(&self, mut request: pb::RangeRequest) -> pb::RangeRequest {
         while request.limit > 1 {
             let page = request.clone();
@@ -299,6 +303,8 @@ impl Cluster for Caller<'_> {
         request
     }
 
+    /// Describes members that cannot report their own health, because they run etcd or an earlier release. This member
+    /// does not ask them at their client URLs, so they are marked as only known to be connected.
     async fn examine(&self, members: Vec<pb::Member>) -> Vec<Examined> {
         let connected = |member| Examined {
             is_only_connected: true,
@@ -307,7 +313,8 @@ impl Cluster for Caller<'_> {
         members.into_iter().map(connected).collect()
     }
 
-    /// Returns a health report that is based only on this member's own state.
+    /// Returns a health report that is based only on this member's own state. The other members appear as not seen.
+    /// Reads count as failing if there is a leader, but a read index takes longer than `READ_TIMEOUT`.
     async fn glance(&self) -> Report {
         let context = self.context;
         let view = &self.context.handles.view;
@@ -362,7 +369,8 @@ fn read_changes(reader: &Reader, prefix: &[u8], after: i64) -> Result<Changes, E
         sub: 0,
     };
     for step in 0..CHANGES_STEPS {
-        // The last two steps only complete the revision in progress, because the next call begins after it.
+        // The next call begins after `result.revision`, so that revision must be read completely. The last two steps
+        // are therefore limited to the revision in progress.
         if step == CHANGES_STEPS - 2 {
             result.revision = next.main;
         }
@@ -387,6 +395,7 @@ fn read_changes(reader: &Reader, prefix: &[u8], after: i64) -> Result<Changes, E
         }));
         result.trim();
     }
+    // The steps have run out inside a revision, so the rest of it is missing.
     result.has_gap = true;
     Ok(result)
 }

@@ -51,7 +51,8 @@ fn malformed() -> Status {
     Status::new(Code::InvalidArgument, "the request is malformed")
 }
 
-/// Handles a call. If its method needs root, checks that and reserves its memory. The other methods do both themselves.
+/// Handles a call of `quorate.Insight` or `quorate.v1.Operator`. If its method needs root, checks that and reserves
+/// memory for the response. The other methods check the permission for their keys and reserve the memory themselves.
 pub(in crate::service) fn serve(
     context: &Rc<Context>,
     call: &Call,
@@ -108,13 +109,15 @@ fn json(value: &impl serde::Serialize) -> Message {
     Message::encode(&to_string(value).unwrap_or_default())
 }
 
-/// Waits until the member has all that is committed. Returns true if it has no leader that could confirm this.
+/// Waits for a read index, at most `READ_INDEX_TIMEOUT`. Returns true if that fails, so that the local data may be
+/// stale.
 async fn catch_up(context: &Context) -> bool {
     let read = tokio::time::timeout(READ_INDEX_TIMEOUT, context.read_index()).await;
     !matches!(read, Ok(Ok(_)))
 }
 
-/// Reports the space that the keys below a prefix use, and their growth within up to [`GROWTH_WINDOW_MS`].
+/// Reports the space that the keys below a prefix use, their growth within up to [`GROWTH_WINDOW_MS`], and the limits
+/// that apply to them. A member that cannot get a read index reports its local state, marked as stale.
 async fn space(
     context: &Context,
     observer: &Observer,
@@ -140,6 +143,7 @@ async fn space(
     let status = status_of(context);
     let walked_prefix = prefix.clone();
     let walk = move || size_tree(&reader, &walked_prefix, start_revision, revision);
+    // The walk visits every key below the prefix, so it shares the concurrency limit of store hashes.
     let root = context.pool(call).hash_store(walk).await?;
     let limits = limits::report_with_prediction(context, &prefix, &root);
     Ok(Space {
@@ -156,8 +160,8 @@ async fn space(
     })
 }
 
-/// Returns the mark from which growth is measured: the one at the start of the window, or else the oldest one within it. Skips
-/// marks whose revision is compacted.
+/// Returns the mark (a revision with the time at which it was applied) from which growth is measured: the one at the
+/// start of the window, or else the oldest one within it. Skips marks whose revision is compacted.
 fn growth_start(context: &Context, reader: &Reader, now_ms: u64) -> Option<TimeMark> {
     let times = context.handles.view.applied_times();
     let at_window_start = times.at(now_ms.saturating_sub(GROWTH_WINDOW_MS));
@@ -190,7 +194,8 @@ fn size_tree(reader: &Reader, prefix: &[u8], before: i64, now: i64) -> Node {
     tree.finish()
 }
 
-/// Responds with the versions of a key, newest first. Only a caller with the root role also gets their authors.
+/// Responds with the versions of a key, newest first. Only a caller with the root role also gets their authors, which
+/// are gathered from all members. A member that cannot get a read index responds from its local state, marked as stale.
 async fn history(
     context: &Context,
     observer: &Observer,
@@ -235,7 +240,7 @@ async fn history(
 }
 
 /// Lists the versions of `key`, newest first, up to [`VERSIONS_BYTES_MAX`] of values. If the request `is_brief`, further
-/// versions follow without their values.
+/// versions follow without their values. `marks` has the times at which revisions were applied, to date the versions.
 fn versions(
     reader: &Reader,
     marks: &[DatedMark],
@@ -270,7 +275,8 @@ fn versions(
     }
 }
 
-/// Describes the change of a key at `revision`. `record` is its encoded key-value, or `None` for a deletion.
+/// Describes the change of a key at `revision`. `record` is its encoded key-value, or `None` for a deletion. `marks`
+/// has the times at which this member applied revisions, in ascending order.
 fn version(
     marks: &[DatedMark],
     revision: i64,
@@ -280,7 +286,8 @@ fn version(
     let kv = record
         .and_then(|record| KeyValue::decode(record).ok())
         .unwrap_or_default();
-    // The first mark that covers the revision dates it. A late mark does not tell when the cluster made the change.
+    // The first mark at or after the revision gives its time. A mark is late if the member applied those revisions well
+    // after the cluster did; the time of the change is then unknown.
     let mark_index = marks.partition_point(|dated| dated.mark.revision < revision);
     let unix_ms = match marks.get(mark_index).or(marks.last()) {
         Some(dated) if dated.late_since_ms.is_none() => Some(dated.mark.time_ms),
@@ -372,7 +379,8 @@ pub(super) fn own_activity(
     activity
 }
 
-/// Sets the fields that a health check needs: release, status, metrics, reached limits, and the position in the log.
+/// Sets the fields that a health check needs: release, status, metrics, reached limits, the latency metrics of one to
+/// two minutes ago, the position in the log, and the time of the newest revision.
 fn fill_health(context: &Context, insight: &Insight, activity: &mut MemberActivity) {
     activity.release = env!("CARGO_PKG_VERSION").to_owned();
     activity.status = Binary(warned_status_of(context).merged().encode_to_vec());
@@ -398,7 +406,8 @@ fn fill_health(context: &Context, insight: &Insight, activity: &mut MemberActivi
     activity.newest_unix_ms = marks_of(view).last().map(|dated| dated.mark.time_ms);
 }
 
-/// Responds to the requests of other members.
+/// Responds to other members' requests for this member's activity, until the channel closes. A malformed request is
+/// dropped without a response.
 pub(super) async fn serve_members(
     context: Rc<Context>,
     insight: Arc<Insight>,

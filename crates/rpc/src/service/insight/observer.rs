@@ -70,7 +70,8 @@ impl Observer {
         }
     }
 
-    /// Decides whether a call with these counts is in the sample. If so, returns the number of calls that it stands for.
+    /// Decides whether a call with these counts is in the sample. If so, returns the number of calls that it stands
+    /// for. A heavy call is always in the sample, and stands only for itself.
     pub(super) fn weigh(&self, now: Instant, counts: &Counts) -> Option<u32> {
         if !self.keeps_statistics {
             return None;
@@ -90,6 +91,7 @@ impl Observer {
         weight: u32,
     ) {
         let now_ms = (self.insight.unix_time_ms)();
+        // A call may have many ranges. Keep the largest shares, and a random sample of the others.
         let shares = self.sampler.borrow_mut().thin_out(now_ms, shares);
         self.insight
             .traffic
@@ -97,8 +99,11 @@ impl Observer {
             .record(now_ms, client, &shares, counts, weight);
     }
 
-    /// Publishes this thread's most lagging watchers, if any are or were behind. Returns the longest time for which one of them
-    /// has been waiting for a revision, in milliseconds.
+    /// Publishes the most lagging watcher of each of this thread's streams, up to `LAGGING_MAX`. Returns the longest
+    /// time for which one of them has been waiting for a revision, in milliseconds.
+    ///
+    /// `has_lagging` tells whether any watcher is behind now. One more call after that has ended publishes the empty
+    /// list.
     pub(in crate::service) fn publish_lagging_watchers(
         &self,
         context: &Context,
@@ -151,7 +156,8 @@ impl Observer {
     }
 }
 
-/// Counts traffic that is not that of a unary call.
+/// Adds traffic that is not that of a unary call to the statistics, if it is sampled. `counts` is split equally among
+/// `ranges`, which are pairs of key and range end.
 pub(in crate::service) fn count_traffic(
     context: &Context,
     call: &Call,
@@ -166,7 +172,8 @@ pub(in crate::service) fn count_traffic(
     }
 }
 
-/// Counts the events and bytes that a watch stream sends at once.
+/// Adds the events and bytes that a watch stream sends at once to the statistics, if they are sampled. They are split
+/// equally among the key ranges of the watchers that have a response in `part`.
 pub(in crate::service) fn count_events(
     context: &Context,
     call: &Call,

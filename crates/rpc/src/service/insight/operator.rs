@@ -136,7 +136,8 @@ fn find_deleted(reader: &Reader, mut range: KeyRange) -> DeletedKeysResponse {
 
 /// Adds a reading of the metrics and the traffic to the member's last day: at the start, and at each full minute.
 pub(super) async fn sample_day(context: Rc<Context>, insight: Arc<Insight>) {
-    /// Time by which the timer may end before the minute. That minute must not be sampled again.
+    /// Time by which the timer may fire before the full minute. The next wait then skips that minute, which is sampled
+    /// already.
     const EARLY_MS_MAX: u64 = 500;
     loop {
         let registry = context.registry.clone();
@@ -149,6 +150,7 @@ pub(super) async fn sample_day(context: Rc<Context>, insight: Arc<Insight>) {
             };
             sampled.day.lock().add(reading);
         };
+        // If the pool refuses the job, this reading is skipped.
         let _ = context.resources.threads.run(take_reading).await;
         let now_ms = (insight.unix_time_ms)();
         let next_minute_ms = ((now_ms + EARLY_MS_MAX) / SAMPLE_MS + 1) * SAMPLE_MS;

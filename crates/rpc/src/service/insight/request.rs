@@ -114,8 +114,10 @@ pub(super) fn level_of(method: Method, insight_method: Option<InsightMethod>) ->
 }
 
 impl Described {
-    /// Describes a request. Of a transaction with a known outcome only the branches that ran count. `outcomes` are those of the
-    /// call's notes.
+    /// Decodes the request in `body` to find its audit level and its key ranges with their traffic.
+    ///
+    /// `succeeded` is the result of a transaction's compares, if known; then only the branches that ran count.
+    /// `outcomes` are the results of its operations in depth-first order. A request that only reads gets `Level::All`.
     pub(super) fn new(
         method: Method,
         body: &Bytes,
@@ -165,7 +167,8 @@ impl Described {
         described
     }
 
-    /// Adds the range of an operation with its traffic, or those of a transaction. Each takes the next of `outcomes`.
+    /// Adds the range of an operation with its traffic, or the ranges of a transaction. Each operation consumes the
+    /// next of `outcomes`, which must be in the same order.
     fn add(&mut self, request: Option<Request>, outcomes: &mut impl Iterator<Item = Outcome>) {
         let Some(request) = request else { return };
         let mut counts = Counts::default();
@@ -204,7 +207,7 @@ impl Described {
         for operation in operations {
             self.add(operation.request, outcomes);
         }
-        // A transaction that has only compared is a read.
+        // A transaction without operations counts as a read of the range of its first compare.
         if let Some(compare) = txn.compare.into_iter().next()
             && self.ranges.is_empty()
         {
@@ -219,7 +222,9 @@ impl Described {
         }
     }
 
-    /// Sets the numbers of reads and writes in the counts of the `call`, and splits these counts among its ranges.
+    /// Sets the numbers of reads and writes in the counts of the `call`, and splits these counts among its ranges. A
+    /// call without ranges counts as one read if it has the audit level of reads (`Level::All`), and as one write
+    /// otherwise.
     pub(super) fn shares(&self, call: &mut Counts) -> Vec<Share<'_>> {
         let mut attributed = Counts::default();
         for range in &self.ranges {
@@ -268,8 +273,8 @@ pub(super) fn target_of(method: Method, body: &Bytes) -> String {
     text.trim_end().to_owned()
 }
 
-/// Appends `name=value ` for each field of an encoded message that is listed in [`NAMES`] or [`IDS`], also in nested messages.
-/// Stops and returns `None` at the first field that cannot be decoded.
+/// Appends `name=value ` for each field of an encoded message that is listed in [`NAMES`] or [`IDS`], also in nested
+/// messages, until the text has `TARGET_BYTES_MAX`. Stops and returns `None` at the first field that cannot be decoded.
 fn push_fields(text: &mut String, descriptor: &MessageDescriptor, mut bytes: &[u8]) -> Option<()> {
     while bytes.has_remaining() && text.len() < TARGET_BYTES_MAX {
         let (number, wire_type) = decode_key(&mut bytes).ok()?;

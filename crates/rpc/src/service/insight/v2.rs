@@ -43,7 +43,8 @@ impl<'a> ObservedV2<'a> {
         }
     }
 
-    /// Writes the audit line of the request, if the level of `log` includes it.
+    /// Writes the audit line of the request, if the level of `log` includes it. Requests that have passed no permission
+    /// check share one rate limit, so that anonymous clients cannot flood the log.
     fn write_line(&self, log: &AuditLog, unix_ms: u64, user: &str) {
         let path = self.head.uri.path();
         let is_key = path.trim_start_matches('/').starts_with("v2/keys");
@@ -73,8 +74,8 @@ impl<'a> ObservedV2<'a> {
             },
             ..Line::default()
         };
-        // Only requests that have passed a permission check bypass the rate limit. The cluster can fail only after that
-        // check. Statistics and lists of members need no permission.
+        // Status 500 reports a failure of the cluster, which can only come after the permission check. Statistics and
+        // lists of members need no permission, so their success proves nothing.
         let is_authorized = is_ok || self.status == Some(StatusCode::INTERNAL_SERVER_ERROR);
         let is_account = path.starts_with("/v2/auth/users") || path.starts_with("/v2/auth/roles");
         let needs_permission = is_key || is_account || level == Level::Admin;
@@ -87,7 +88,8 @@ impl<'a> ObservedV2<'a> {
 }
 
 impl Drop for ObservedV2<'_> {
-    /// Records the finished request in the traffic statistics and the audit log.
+    /// Records the finished request in the traffic statistics and the audit log, under its verified v2 user, or else
+    /// under the common name of its certificate.
     fn drop(&mut self) {
         let Some(observer) = self.context.observer.as_ref() else {
             return;

@@ -16,6 +16,8 @@ const ATTEMPTS_MAX: usize = 16;
 
 /// Replicates the transaction in a form that fails unless it takes the branches that it would take now, and tries again if it
 /// fails for that reason. Rejects it if these branches delete a key and then put it with `ignore_value` or `ignore_lease`.
+///
+/// The guard is a put with a nonexistent lease in each unexpected branch, so a failed guard shows as "lease not found".
 pub(super) async fn replicate(
     context: Rc<Context>,
     call: Call,
@@ -28,6 +30,7 @@ pub(super) async fn replicate(
     for _ in 0..ATTEMPTS_MAX {
         context.read_index().await?;
         let identity = context.identity(&call).await?;
+        // Evaluating the compares reads keys, so the caller's permission is checked before that.
         context.authorize(&identity, &Operation::ReadOnlyTxn(&request))?;
         let reader = context.reader().blocking();
         let unguarded = request.clone();
@@ -41,7 +44,7 @@ pub(super) async fn replicate(
         }
         let response = replicate_txn(&context, &call, guarded.clone());
         match response.wait().await {
-            // A guard reports other branches with this error.
+            // Either a guard has failed or a lease of the caller is missing. The next attempt finds out which.
             Err(status) if status == Status::LEASE_NOT_FOUND => previous = Some(guarded),
             result => return result,
         }

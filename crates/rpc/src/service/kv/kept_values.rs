@@ -46,7 +46,9 @@ pub(super) fn must_wait(kept_bytes: usize) -> bool {
     kept_bytes > SMALL_BYTES_MAX
 }
 
-/// Calls `replicate` when there is room for `kept_bytes`, unless a request of `cost_bytes` exceeds the quota by then.
+/// Calls `replicate` once the thread's share of `PROPOSED_BYTES_MAX` has room for `kept_bytes`, the stored values that
+/// the request writes again, and holds that room until the response. Rejects the request if its `cost_bytes` exceed the
+/// quota after the wait.
 pub(super) fn replicate_in_turn(
     context: &Rc<Context>,
     call: &Call,

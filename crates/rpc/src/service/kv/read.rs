@@ -87,6 +87,7 @@ impl ReadRequest for pb::RangeRequest {
         (read.into_range_response(header), kv_count)
     }
 
+    /// Also adds the number of examined keys to the call's statistics.
     fn record(
         &self,
         context: &Context,
@@ -138,6 +139,7 @@ impl ReadRequest for pb::TxnRequest {
         (answer, txn_summary(self, &result))
     }
 
+    /// Also stores the outcomes of the operations in the call's statistics.
     fn record(
         &self,
         context: &Context,
@@ -156,7 +158,8 @@ impl ReadRequest for pb::TxnRequest {
     }
 }
 
-/// Returns the counts of a transaction's operations and the number of its responses, for the metrics.
+/// Returns the counts of a transaction's operations and the number of its responses, for the metrics, and the outcome
+/// of each operation, for the call's statistics.
 fn txn_summary(request: &pb::TxnRequest, result: &TxnResult) -> ((OpCounts, usize), Vec<Outcome>) {
     let work = OpCounts::of_txn(request, result.succeeded, &result.responses);
     (
@@ -186,8 +189,9 @@ impl<R: ReadRequest> SmallRead<R> {
     }
 }
 
-/// Runs a small read from memory on this thread. Runs any other on another thread, so that other callers of this one do not wait
-/// for it. `permitted` is the result of the permission check; its error is recorded and returned.
+/// Runs a small read from memory on this thread. A small read that needs the disk runs on a file thread, and a large
+/// one on the blocking pool, so that the other calls of this thread do not wait for them. `permitted` is the result of
+/// the permission check; its error is recorded and returned.
 pub(super) fn read_inline_or_on_pool<R: ReadRequest>(
     context: &Rc<Context>,
     call: &Call,

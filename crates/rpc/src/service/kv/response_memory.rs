@@ -50,7 +50,8 @@ impl ResponseSize {
         })
     }
 
-    /// Returns the size for a transaction. It is unknown if measuring it may take long or needs the disk.
+    /// Returns the size for a transaction. It is `Unknown`, and measured later, if that may take long or needs the
+    /// disk.
     pub(super) fn of_txn(reader: &Reader, txn: &pb::TxnRequest) -> Self {
         if may_read_much(txn) {
             return Self::Unknown(txn.clone());
@@ -85,7 +86,8 @@ impl ResponseSize {
         }
     }
 
-    /// Waits for the memory. Fails if the response would be too large, or too much must be read.
+    /// Waits for the memory, after measuring the response if its size is unknown. Fails if the response would be too
+    /// large, or too much must be read.
     pub(super) async fn reserve(
         self,
         context: &Rc<Context>,
@@ -96,7 +98,7 @@ impl ResponseSize {
             Self::Unknown(reads) => {
                 let permitted = context.authorize(identity, &Operation::ReadOnlyTxn(&reads));
                 if permitted.is_err() {
-                    // Applying the request returns that error.
+                    // The write will be denied when it is applied, so its response needs no memory.
                     return Ok(ResponseMemory::None);
                 }
                 let reads = Arc::new(reads);
@@ -131,7 +133,8 @@ pub(super) enum ResponseMemory {
 }
 
 impl ResponseMemory {
-    /// Hands the memory over to the response.
+    /// Hands the memory over to the response, and marks that as the result of an applied write, which the client cannot
+    /// ask for again.
     pub(super) fn attach_to(self, response: Message) -> Message {
         let response = response.of_write();
         match self {
@@ -167,7 +170,7 @@ async fn reserve_large(
     let pool = context.pool(call);
     let mut permit = measure_and_reserve(context, &pool, &request).await?;
     if permit.is_none() && !context.handles.view.reads_are_linearizable() {
-        // The local store may be outdated.
+        // The response seems too large, but the local store may be outdated. Catch up before the write is rejected.
         context.read_index().await?;
         permit = measure_and_reserve(context, &pool, &request).await?;
     }

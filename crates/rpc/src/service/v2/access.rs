@@ -56,7 +56,7 @@ fn denied() -> Error {
     Error::key(ErrorCode::Unauthorized, "Insufficient credentials")
 }
 
-/// Converts an error to the form of the endpoints other than `/v2/keys`.
+/// Converts an error to the form that endpoints other than `/v2/keys` use: only an HTTP status and a message.
 pub(super) fn to_message(error: Error) -> Error {
     match &error {
         Error::Key { cause, .. } => Error::message(error.status(), String::from_utf8_lossy(cause)),
@@ -71,7 +71,8 @@ impl Api {
         self.context.auth().identity_of_common_name(V3_USER)
     }
 
-    /// Checks that the v2 API may read its keys. Writes are checked when they are applied.
+    /// Checks that `V3_USER` may read the v3 key ranges in which the v2 tree is stored. Writes are checked when they
+    /// are applied.
     pub(super) fn check_v3_permission(&self) -> Result<(), Error> {
         let auth = self.context.auth();
         if !auth.is_enabled() {
@@ -85,8 +86,8 @@ impl Api {
         checked.map_err(|_| denied_by_v3())
     }
 
-    /// Checks that the v2 API may read its keys in the v3 store, and that the request's v2 user has the permission
-    /// `need`.
+    /// Checks that the v2 API may read its keys in the v3 store, and, if v2 authentication is enabled, that the
+    /// request's v2 user has the permission `need`. Records that user in `exchange` for the audit log.
     ///
     /// Source: etcd v3.4.16 etcdserver/api/v2http/client_auth.go `hasRootAccess`, `hasKeyPrefixAccess`.
     pub(super) async fn authorize(
@@ -137,7 +138,8 @@ impl Api {
         };
         let (name, password) = basic_credentials(header.as_bytes()).ok_or_else(denied)?;
         let user = find(name.clone()).await?.ok_or_else(denied)?;
-        // The stored hash salts the digest: no client knows the salt in it.
+        // bcrypt is slow, so a password that has matched is remembered as a digest. The digest includes the stored
+        // hash, which salts it with a value that no client knows, and invalidates it when the password changes.
         let digest = Sha1::new()
             .chain_update(&user.password)
             .chain_update(&password);

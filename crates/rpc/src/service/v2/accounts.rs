@@ -39,7 +39,10 @@ pub(super) async fn respond(api: &Api, mut exchange: Exchange<'_>, path: &[u8]) 
     with_cluster_id(&api.context.handles.view, reply)
 }
 
-/// Runs an authorized request for users, roles or the auth setting. Retries a change that conflicts with another.
+/// Runs an authorized request for users, roles or the auth setting. A new password is hashed first.
+///
+/// A change is planned on the local tree, after a read index, as a transaction that fails if the tree has changed
+/// since. It is then planned again, until the request timeout.
 async fn serve(
     api: &Api,
     exchange: &mut Exchange<'_>,

@@ -21,7 +21,8 @@ const RETRY_DELAY_NS: i64 = 2_000_000_000;
 /// Minimum time between two warnings about such removals.
 const WARNING_INTERVAL_MS: u64 = 60_000;
 
-/// Removes expired v2 nodes until the member stops.
+/// Removes expired v2 nodes until the member stops. The queue is rebuilt whenever this member gains or loses the
+/// leadership.
 pub(super) async fn run(api: Rc<Api>) {
     let view = &api.context.handles.view;
     let mut queue = ExpiryQueue::new(false);
@@ -47,8 +48,11 @@ pub(super) async fn run(api: Rc<Api>) {
     }
 }
 
-/// Updates the expiry queue from the store, or removes a batch of expired nodes. Returns true if there is more to do at
-/// once. Failed removals are not logged before `next_warning_ms`.
+/// Updates the expiry queue from the store, or, once it is up to date and there is a leader, removes a batch of expired
+/// nodes. Returns true if there is more to do at once.
+///
+/// A removal whose proposal fails is postponed. That is logged unless it is before `next_warning_ms`, which is then
+/// advanced.
 async fn step(
     api: &Api,
     queue: &mut ExpiryQueue,
@@ -69,9 +73,11 @@ async fn step(
         let due_path = path.clone();
         let plan_expiry = move |tree: &Tree<'_>| tree.plan_expiry(now_ns, &due_path);
         let Some((mut txn, plan)) = api.read(CallOrigin::UNKNOWN, plan_expiry).await? else {
+            // The `ttl` key is gone or was renewed. A renewal adds the node to the queue again.
             queue.remove(path);
             continue;
         };
+        // Without a plan, the transaction removes no node, only a leftover `ttl` key.
         if let Some(plan) = &plan {
             api.fit_to_quota(plan, &mut txn);
         }
@@ -108,6 +114,7 @@ async fn step(
             }
         }
     }
+    // A full batch suggests that more nodes are due. Without any progress, pause instead of retrying at once.
     Ok(has_progress && due.len() == BATCH_NODES_MAX)
 }
 

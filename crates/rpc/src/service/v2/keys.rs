@@ -28,7 +28,7 @@ pub(super) async fn respond(api: &Rc<Api>, mut exchange: Exchange<'_>, path: &[u
     reply.unwrap_or_else(|error| key_error(&api.context.handles.view, exchange.client, &error))
 }
 
-/// Parses and authorizes a request, and runs it as a get, a watch or a write.
+/// Parses and authorizes a request, runs it as a get, a watch or a write, and counts it in the v2 statistics.
 async fn serve(api: &Rc<Api>, exchange: &mut Exchange<'_>, path: &[u8]) -> Result<Reply, Error> {
     let request = parse(exchange, path).await?;
     let need = Need::Key {
@@ -37,7 +37,8 @@ async fn serve(api: &Rc<Api>, exchange: &mut Exchange<'_>, path: &[u8]) -> Resul
         is_recursive: request.is_recursive,
     };
     api.authorize(exchange, need).await?;
-    // Admission limits the writes that wait from here on. Small ones must not keep other requests from being read.
+    // A small request releases its body's memory now, so that it does not keep other requests from being read while it
+    // waits; admission limits waiting writes from here on. A large one keeps the memory until the reply.
     let _large_body = exchange
         .body_permit
         .as_mut()
@@ -91,7 +92,8 @@ fn event_reply(api: &Api, client: &ClientConnection, event: &Event, omits_nodes:
     )
 }
 
-/// Reads a node, or a listing of any size.
+/// Reads a node, or a directory listing, and returns the response. A listing that is too large for the connection
+/// thread is read again on the blocking pool.
 async fn get(
     api: &Api,
     exchange: &Exchange<'_>,
@@ -144,8 +146,11 @@ async fn list(
     ))
 }
 
-/// Turns a v2 write into a transaction, replicates it, and returns its event. Retries after a conflict. An error from
-/// the local tree is returned only when that tree is known to be up to date.
+/// Turns a v2 write into a transaction, replicates it, and returns its event.
+///
+/// The transaction is planned on the local tree, and does nothing if the tree has changed since. The write is then
+/// planned again, until the request timeout. A planning error, such as "key not found", is returned only when the local
+/// tree is known to be up to date; otherwise the write is planned again after a read index.
 async fn replicate(api: &Api, exchange: &Exchange<'_>, write: &Write) -> Result<Event, Error> {
     let context = &api.context;
     let deadline_ms = context.now_ms() + context.request_timeout_ms();
@@ -153,6 +158,7 @@ async fn replicate(api: &Api, exchange: &Exchange<'_>, write: &Write) -> Result<
     // Concurrent in-order writes of this thread share a counter, so that they do not all pick the same name.
     let mut next_number = None;
     if write.operation == Operation::CreateInOrder {
+        // Each such write holds a clone of the counter. If there is none, the tree alone determines the next name.
         let is_only_writer = Rc::strong_count(&api.next_number) == 1;
         if is_only_writer {
             api.next_number.set(0);
@@ -166,6 +172,8 @@ async fn replicate(api: &Api, exchange: &Exchange<'_>, write: &Write) -> Result<
         let plan = move |tree: &Tree<'_>| tree.plan(now_ns, &planned, number_min);
         match api.read(exchange.call.origin(), plan).await {
             Ok((mut txn, plan)) => {
+                // A removal must also work when space has run out, so it is fitted to the quota and exempt from prefix
+                // limits.
                 let is_removal = write.operation.action().is_removal();
                 if is_removal {
                     api.fit_to_quota(&plan, &mut txn);
@@ -184,6 +192,7 @@ async fn replicate(api: &Api, exchange: &Exchange<'_>, write: &Write) -> Result<
             Err(error) if is_tree_current => return Err(error),
             Err(_) => context.read_index().await.map_err(cluster_error)?,
         }
+        // Both a read index and an applied transaction bring the local tree up to date.
         is_tree_current = true;
         if context.now_ms() >= deadline_ms {
             return Err(cluster_error(Status::TIMEOUT));

@@ -38,7 +38,8 @@ struct MemberRequest {
     peer_urls: Option<Vec<String>>,
 }
 
-/// Answers with the client URLs of all members, or of those that serve the tree while this one does not.
+/// Answers with the client URLs of all members. While this member refuses requests for v2 keys because members of etcd
+/// 3.5 or older may exist, lists those members instead, so that clients use them.
 pub(super) async fn machines(api: &Api, exchange: &Exchange<'_>) -> Reply {
     if let Some(rejection) = exchange.reject_method("GET,HEAD") {
         return rejection;
@@ -175,7 +176,8 @@ fn no_such_member(name: &str) -> Error {
     Error::message(404, format!("No such member: {name}"))
 }
 
-/// Returns the sorted peer URLs in the body.
+/// Reads the request's JSON body, and returns its peer URLs, normalized and sorted. Fails if there is none or one is
+/// invalid.
 async fn read_peer_urls(exchange: &mut Exchange<'_>) -> Result<Vec<String>, Error> {
     if !exchange.has_media_type("application/json") {
         let given = exchange.content_type().split(';').next().unwrap_or("");
@@ -225,7 +227,8 @@ fn json_error(body: &[u8], error: &serde_json::Error) -> Error {
     Error::message(400, format!("invalid character {character:?} {context}"))
 }
 
-/// Replicates a membership change, and returns the member's id. `name` is only used in the error for an unknown member.
+/// Replicates a membership change within the request timeout, and returns the member's id. `name` is only used in the
+/// error for an unknown member. Errors that the v2 API has no status for are logged, and reported as status 500.
 async fn change_members(api: &Api, change: MemberChange, name: &str) -> Result<MemberId, Error> {
     let context = &api.context;
     let changed = async {

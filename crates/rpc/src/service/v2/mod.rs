@@ -97,7 +97,8 @@ struct Exchange<'a> {
 }
 
 /// Creates the API of one thread and spawns its tasks. The first thread that starts with these options also runs
-/// the periodic work, such as removing expired nodes.
+/// the periodic work, such as removing expired nodes. A shadow removes none, since it only copies another cluster's
+/// changes.
 pub(super) fn start(context: &Rc<Context>, options: &V2Options) -> HttpRoute {
     let api = Rc::new(Api {
         context: context.clone(),
@@ -135,7 +136,11 @@ impl RouteHandler for Route {
 }
 
 impl Route {
-    /// Passes a request to the endpoint for its path.
+    /// Passes a request to the endpoint for its path. Redirects a path that is not clean, and rejects writes on a
+    /// shadow, which is read-only. `user` receives the request's v2 user once that is verified.
+    ///
+    /// `with_only_tree` refuses requests for keys and users while members with a separate v2 store may be in the
+    /// cluster.
     async fn route(&self, request: RouteRequest<'_>, user: &RefCell<String>) -> Reply {
         let head = request.head;
         let Some(path) = unescape_path(head.uri.path()) else {
@@ -205,7 +210,7 @@ impl Api {
         .await
     }
 
-    /// Runs `read` on this thread, or on the blocking pool if it needs the file.
+    /// Runs `read` on this thread, or again on a file thread if it needs the database file.
     async fn read_store<T: Send + 'static>(
         &self,
         origin: CallOrigin,
@@ -220,7 +225,8 @@ impl Api {
         store_result?
     }
 
-    /// Takes the puts out of the transaction of a removal if it would exceed the quota, or if there is a `NOSPACE` alarm.
+    /// Takes the puts out of the transaction of a removal if it would exceed the quota, or if there is a `NOSPACE`
+    /// alarm, so that a full store still accepts it. Watchers then see the removal with the plain action `delete`.
     fn fit_to_quota(&self, plan: &Plan, txn: &mut TxnRequest) {
         let alarms = self.context.handles.view.alarms();
         let has_alarm = alarms
@@ -286,7 +292,8 @@ impl Exchange<'_> {
         media_type.trim().eq_ignore_ascii_case(wanted)
     }
 
-    /// Reads a whole body of JSON, and waits until there is memory to parse it.
+    /// Reads a whole body of JSON, and waits until there is memory to parse it. The memory for its lists is estimated
+    /// from the number of commas, and stays reserved until the reply.
     async fn read_json_body(&mut self) -> Result<Bytes, &'static str> {
         // A growing list may have twice the room that it needs.
         const ITEM_BYTES: usize = 2 * size_of::<String>();
@@ -297,7 +304,8 @@ impl Exchange<'_> {
         Ok(body)
     }
 
-    /// Reads the whole body, or returns the reason why it cannot.
+    /// Reads the whole body, of at most `BODY_BYTES_MAX`, and keeps the permit for its memory in `body_permit`. The
+    /// error is the text for the client.
     async fn read_body(&mut self) -> Result<Bytes, &'static str> {
         // A body that arrives in one chunk is not copied. The second chunk moves it to `joined`.
         let mut only_chunk = Bytes::new();

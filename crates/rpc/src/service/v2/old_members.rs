@@ -49,9 +49,11 @@ pub(super) enum OldMembers {
 }
 
 impl OldMembers {
-    /// Decides by the cluster version, below which no member can be. If that says nothing yet, for example because an
-    /// initial member has never started, decides by the other members. `others` returns the version of each, if it is known,
-    /// and whether it has served clients.
+    /// Decides by the cluster version, which is a lower bound of all members' versions. If it is below 3.6, old members
+    /// are possible unless all others are known to be newer and no downgrade is enabled.
+    ///
+    /// If the cluster version is not decided yet, for example because an initial member has never started, decides by
+    /// the other members. `others` returns the version of each, if it is known, and whether it has served clients.
     fn new(
         cluster: Option<Version>,
         is_downgrading: bool,
@@ -95,7 +97,8 @@ impl Api {
         })
     }
 
-    /// Returns true if this member may serve its tree. Waits for a moment if that is not known yet.
+    /// Returns true if no member with a separate v2 store is in the cluster, so that this member may serve its tree.
+    /// Waits up to `VERSIONS_WAIT_MS` if that is not known yet, and then returns false.
     pub(super) async fn has_only_tree(&self) -> bool {
         let mut deadline_ms = None;
         loop {
@@ -129,7 +132,8 @@ impl Api {
         self.refusal(head, CAUSE)
     }
 
-    /// Returns the client URLs of the members that may serve the other tree.
+    /// Returns the client URLs of the other members that run etcd 3.5 or older, or whose version is unknown. If there
+    /// is none, returns those of all members.
     pub(super) fn urls_of_old_members(&self, head: &Parts) -> Vec<String> {
         let view = &self.context.handles.view;
         let members = view.members();
@@ -145,7 +149,8 @@ impl Api {
             // The last old member was just replaced. All will serve as soon as the cluster version has risen.
             listed = members.iter().collect();
         } else if ignores_status(head) {
-            // python-etcd fails if the list lacks the member that has sent it. It takes the next one from the end.
+            // python-etcd fails if the list lacks the member that has sent it. It tries the URLs from the end, so this
+            // member goes first.
             listed.splice(..0, this_member);
         }
         let urls = listed.into_iter().flat_map(|member| &member.client_ur_ls);

@@ -56,7 +56,8 @@ pub(super) fn method_not_allowed(allowed: &'static str) -> Reply {
     reply
 }
 
-/// Returns the redirect to the clean path.
+/// Returns a 301 redirect to `path`, the cleaned path of the request, with the same query. As in Go, only a GET has a
+/// body with the link, and only a GET or HEAD has a content type.
 ///
 /// Source: Go 1.12 net/http/server.go `ServeMux.Handler`, `Redirect`.
 pub(super) fn moved(head: &Parts, path: &[u8]) -> Reply {

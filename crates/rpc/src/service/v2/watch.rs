@@ -34,8 +34,12 @@ pub(super) struct Watchers {
 
 impl Watchers {
     /// Returns the revisions that the hub must read. If there are none, the thread is signalled at the next change of the tree.
+    ///
+    /// Also maintains the subscription that gives this signal: creates it while watchers wait for changes, and drops it
+    /// otherwise.
     fn unread_revisions(&mut self, api: &Api) -> Option<Range<i64>> {
         if let Some((_, subscription)) = &self.subscription {
+            // Revisions that have changed no v2 key need not be read.
             self.hub.skip_to(subscription.skippable().revision);
         }
         let Some(cursor) = self.hub.cursor() else {
@@ -54,6 +58,7 @@ impl Watchers {
             let subscription = RangeSubscription::new(reader.event_log(), signal, &ranges, cursor);
             (generation, subscription)
         });
+        // `mark_read` returns false if no v2 key has changed after `cursor`.
         if !subscription.mark_read(cursor) {
             return None;
         }
@@ -90,7 +95,8 @@ pub(super) async fn begin(
     ))
 }
 
-/// Searches the history in steps, and adds a watcher to the hub. Returns it with the index of the tree.
+/// Searches the history in steps for past events of the watch, and adds a watcher to the hub. Returns it with the
+/// current index of the tree. Fails if the process has `WATCHERS_MAX` watchers.
 async fn add_watcher(
     api: &Api,
     origin: CallOrigin,
@@ -110,7 +116,8 @@ async fn add_watcher(
             }
             let hub = &mut api.watchers.borrow_mut().hub;
             match hub.add_searched(&tree, &mut search) {
-                // The next step reads the revisions that have been written meanwhile.
+                // New revisions have been written since the search, and cannot be read from memory. The next step reads
+                // them.
                 Err(Error::Store(error))
                     if error.would_block() || matches!(error, quorate_mvcc::Error::Compacted) => {}
                 added => return Ok((added?, tree.index())),
@@ -170,7 +177,8 @@ async fn advance(api: &Api) -> bool {
     true
 }
 
-/// Reads an event from the file. Returns `None` if its change has no event, and ends the watch if the read fails.
+/// Reads an event from the database file, and caches its line for the other watchers. Returns `None` if its change has
+/// no event, and ends the watch if the read fails.
 async fn read_event(api: Rc<Api>, origin: CallOrigin, event: UnreadEvent) -> Option<WatchOutput> {
     let now_ns = api.now_ns();
     let unread = event.clone();
@@ -227,12 +235,14 @@ impl Body for WatchBody {
     type Data = Bytes;
     type Error = BodyError;
 
-    /// Yields the next event. Ends the body if the member stops, may no longer serve the tree, or the client disconnects.
+    /// Yields the next event. Ends the body if the member stops, if the v2 API loses its v3 permission, if members with
+    /// a separate v2 store may have joined, or if the client disconnects.
     fn poll_frame(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let this = self.get_mut();
+        // The connection asks for more, so the previous event no longer counts as unread.
         this.unsent = None;
         let api = &this.api;
         if !api.context.is_serving()

@@ -84,7 +84,7 @@ impl SnapshotFile for TemporaryImage {
 
 impl TemporaryImage {
     /// Syncs the image, renames it to the final name for `index`, and returns that path. An existing image with this name is
-    /// kept instead. `sync` makes the name durable in the directory.
+    /// kept instead. `sync` makes the name durable in the directory. If that fails, the renamed image is removed again.
     fn persist_with(
         &self,
         index: u64,
@@ -99,7 +99,8 @@ impl TemporaryImage {
         // An existing image needs this too: its creator may not have synced the directory yet.
         let synced = sync(&self.directory);
         if synced.is_err() && is_new {
-            // Without this, the image would stay until the next start, because the leader then sends a newer snapshot.
+            // The leader will retry with a newer snapshot, so nothing would use or remove this image until the next
+            // start.
             let _ = fs::remove_file(&final_path);
         }
         synced.map(|()| final_path)

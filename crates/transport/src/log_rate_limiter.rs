@@ -20,6 +20,7 @@ impl LogRateLimiter {
         self.allow_at(line, id, Instant::now())
     }
 
+    /// Does the work of `allow` at the time `now`. Forgets all earlier messages when `ENTRIES_MAX` are stored.
     fn allow_at(&self, line: &'static str, id: u64, now: Instant) -> bool {
         let mut logged = self.0.lock();
         let last_logged = logged.get(&(line, id));

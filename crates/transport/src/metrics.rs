@@ -17,8 +17,8 @@ const ROUND_TRIP_BUCKETS: (f64, usize) = (0.0001, 16);
 /// Source: etcd v3.7.1 server/etcdserver/api/rafthttp/metrics.go `snapshotSendSeconds`.
 const SNAPSHOT_BUCKETS: (f64, usize) = (0.1, 10);
 
-/// Longest probe that measures the peer's clock. The result may be wrong by half the round-trip time, and a member that has stood
-/// still would find all other clocks ahead by the same amount.
+/// Longest round trip of a probe that is used to measure the peer's clock. The result may be wrong by half the
+/// round-trip time, so a member that was paused during its probes would find all other clocks ahead.
 const CLOCK_ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
 
 /// Maximum number of peers with counters of their own.
@@ -207,7 +207,8 @@ impl Counters {
             .observe(took.as_secs_f64());
     }
 
-    /// Records the round-trip time and the clock difference of a probe; `None` for a failed probe.
+    /// Records a probe. `result` has its round-trip time and the peer's clock difference in nanoseconds, or is `None`
+    /// if it has failed. The clock difference of a slow probe is too imprecise, and is ignored.
     ///
     /// Source: xiang90/probing status.go `record`: each probe changes the smoothed time by one eighth of the difference.
     pub(crate) fn record_probe(&self, result: Option<(Duration, i64)>) {

@@ -38,7 +38,8 @@ impl Peer {
         responds && !self.message_writer.is_attached()
     }
 
-    /// Starts the tasks that connect to the peer and send to it.
+    /// Starts the tasks for a peer: the pipeline of POST requests, the readers of its two streams, the sender of lease
+    /// batches, and the prober.
     pub(crate) fn start(shared: &Arc<Shared>, id: MemberId, urls: Vec<PeerUrl>) -> Arc<Self> {
         let peer = PeerState::new(
             id,
@@ -107,7 +108,8 @@ impl Peer {
 
     /// Sends messages. `MsgApp` messages use one stream and all others the second stream. If the first is not open, `MsgApp`
     /// uses the second; if that is not open, the pipeline. A `MsgSnap` starts a snapshot transfer. Never blocks: messages that
-    /// do not fit into a queue are dropped and reported.
+    /// do not fit into a queue are dropped and reported. All messages are dropped silently while a test has paused the
+    /// peer.
     pub(crate) fn send(&self, shared: &Arc<Shared>, messages: Vec<Message>) {
         if self.state.is_paused() {
             return;

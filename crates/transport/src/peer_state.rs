@@ -85,9 +85,10 @@ impl PeerState {
     }
 
     /// Records that the peer responded with a stream without checksums. Returns true if it now counts as a member of
-    /// etcd.
+    /// etcd, so that the stream may be used.
     ///
-    /// A Quorate peer does so only after several such streams in a row: an operator may have restarted it as etcd.
+    /// A Quorate peer counts as one only after `PLAIN_STREAMS_MIN` such streams in a row. A single response may have
+    /// been damaged, but several mean that an operator has restarted the peer as etcd.
     pub(crate) fn record_plain_stream(&self) -> bool {
         if self.is_quorate() {
             let streams_in_a_row = self.plain_streams.fetch_add(1, Ordering::Relaxed) + 1;

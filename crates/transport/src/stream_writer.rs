@@ -136,8 +136,9 @@ impl StreamWriter {
         dropped
     }
 
-    /// Writes messages directly to the connection, or returns them if this is not possible now. If only a part was written,
-    /// returns the waker of the stream's task, which writes the rest.
+    /// Writes messages directly to the connection, on the calling thread. `Err` gives them back if that is not possible
+    /// now. `Ok(Some(_))` means that only a part was written: the caller must wake the stream's task, which writes the
+    /// rest.
     fn try_write_direct(
         &self,
         state: &mut State,
@@ -180,10 +181,10 @@ impl StreamWriter {
         self.state.lock().attached
     }
 
-    /// Creates the response body for a stream that the peer opened. The previous stream ends, and its queued messages
-    /// are dropped.
+    /// Creates the response body for a stream that the peer opened, and marks the peer as active. The previous stream
+    /// ends, and its queued messages are dropped and reported to raft as lost.
     ///
-    /// If the body is chunked, the caller may pass the writer of the connection. Messages can then bypass the body.
+    /// If the body is chunked, the caller may pass the connection's `shared_writer`. Messages can then bypass the body.
     pub(crate) fn attach(
         self: &Arc<Self>,
         config: &Config,
@@ -240,8 +241,11 @@ impl StreamWriter {
         }
     }
 
-    /// Returns the next action for the task of the stream with the number `generation`, and registers its waker if the
-    /// queue is empty. `direct_writer` is the connection's writer for direct writes, if they are possible.
+    /// Returns the next action for the task of the stream with the number `generation`: write a batch from the queue,
+    /// finish a direct write, wait, or end because the stream is replaced or closed.
+    ///
+    /// If there is nothing to send, registers the task's waker, and enables direct writes on `direct_writer`, the
+    /// connection's writer, if there is one. `checksummed` tells whether those need checksums.
     fn next_write(
         &self,
         generation: u64,
@@ -257,8 +261,8 @@ impl StreamWriter {
             if state.direct_writer.is_none()
                 && let Some(direct_writer) = direct_writer
             {
-                // The HTTP library polls the body only after it has written the response head, and it flushes the head soon.
-                // Direct writes must wait until then.
+                // The HTTP library has buffered the response head by now, but may not have flushed it. Block direct
+                // writes until its next flush, so that they do not overtake the head.
                 direct_writer.begin_http_write();
                 state.direct_writer = Some(DirectWriter {
                     shared_writer: Arc::clone(direct_writer),
@@ -266,7 +270,8 @@ impl StreamWriter {
                     was_used: false,
                 });
             }
-            // Another thread may have started a direct write while this task was running. There was no waker to notify the task.
+            // A direct write may have been left unfinished while this task was running, when no waker was registered to
+            // tell it.
             if direct_writer.is_some_and(|direct_writer| direct_writer.has_unwritten()) {
                 return NextWrite::Unwritten;
             }
@@ -316,7 +321,8 @@ impl StreamWriter {
     }
 
     /// Records that the stream with the number `generation` has ended, unless a newer one has replaced it. If the
-    /// writer was not closed, drops the queued messages and reports the loss to raft.
+    /// writer was not closed, drops the queued messages and reports the peer to raft as unreachable. Marks the peer as
+    /// inactive only if messages were dropped.
     fn detach(&self, generation: u64) {
         let lost = {
             let mut state = self.state.lock();
@@ -398,7 +404,7 @@ impl StreamBody {
         (writer.kind == StreamKind::MsgApp).then_some(writer.peer.id)
     }
 
-    /// Waits until a heartbeat must be sent.
+    /// Waits until a heartbeat must be sent. Restarts the timer each time it fires, also if that heartbeat is skipped.
     fn poll_heartbeat(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         loop {
             std::task::ready!(self.heartbeat.as_mut().poll(cx));

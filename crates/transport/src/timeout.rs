@@ -80,6 +80,7 @@ impl TimeLimit {
 impl Future for TimeLimit {
     type Output = ();
 
+    /// Sleeps one step after the other, until enough of them have ended on time.
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         loop {
             std::task::ready!(self.sleep.as_mut().poll(cx));

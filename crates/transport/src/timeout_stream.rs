@@ -167,10 +167,12 @@ impl AsyncWrite for TimeoutStream {
         true
     }
 
+    /// Flushes the connection. A completed flush also allows direct writes again.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut state = self.shared_writer.0.lock();
         let flushed = Pin::new(&mut state.stream).poll_flush(cx);
-        // The HTTP library flushes after it has written all its data.
+        // The HTTP library flushes only after it has written all its data, so a direct write can no longer land in the
+        // middle.
         state.is_http_idle |= flushed.is_ready();
         drop(state);
         self.write_timeout.check_timeout(cx, flushed)
@@ -256,7 +258,8 @@ impl SharedWriter {
 }
 
 impl SharedWriterState {
-    /// Writes as much as possible without blocking. Returns true if nothing is left.
+    /// Writes as much of `unwritten` as possible without blocking. Returns true if nothing is left, also in the TLS
+    /// buffer.
     fn try_write_unwritten(&mut self) -> io::Result<bool> {
         let Self {
             stream, unwritten, ..

@@ -171,6 +171,7 @@ impl Transport {
     /// Sends messages to one member, which is a peer or a remote. If the member is unknown, drops them and reports a snapshot
     /// as failed.
     fn send_to(&self, to: MemberId, messages: Vec<Message>) {
+        // Id 0 means that the message has no recipient.
         if to == MemberId(0) {
             return;
         }
@@ -194,7 +195,8 @@ impl Transport {
         }
     }
 
-    /// Adds a peer and starts to connect to it. An existing peer is not changed. The id of this member itself is ignored.
+    /// Adds a peer and starts to connect to it. An existing peer is not changed, and a remote with this id is replaced.
+    /// The id of this member itself is ignored.
     ///
     /// # Errors
     ///
@@ -237,7 +239,7 @@ impl Transport {
         Ok(())
     }
 
-    /// Removes a peer. Its streams first send their queued messages.
+    /// Removes a peer, or a remote with this id. A peer's streams first send their queued messages.
     pub fn remove_peer(&self, id: MemberId) {
         let removed = self.shared.peers.write().remove(&id);
         if let Some(remote) = self.shared.remotes.write().remove(&id) {
@@ -348,7 +350,9 @@ impl Transport {
     }
 }
 
-/// Adds a remote member, unless it is a peer, this member itself or a removed member, or there are too many remote members.
+/// Adds a remote: a member that is not known from the log yet, and gets its messages as POST requests. Does nothing for
+/// a known or removed member, for this member itself, if there are `REMOTES_MAX` already, or after the transport has
+/// stopped.
 pub(crate) fn add_remote(shared: &Arc<Shared>, id: MemberId, urls: &[String]) -> Result<(), Error> {
     let parsed = PeerUrl::parse_all(urls)?;
     if id == shared.identity.member_id || id == MemberId(0) || shared.service.is_removed(id) {

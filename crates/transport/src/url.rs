@@ -95,7 +95,7 @@ impl PeerUrl {
     }
 }
 
-/// Returns true if `authority` has what a connection needs and the URL of a member may lack: a host, and a valid port.
+/// Returns true if `authority` has a host and a valid port. A connection needs both, but a member's URL may lack them.
 fn is_host_and_port(authority: &str) -> bool {
     let Some((host, port)) = split_host_port(authority) else {
         return false;

@@ -92,7 +92,8 @@ impl ChecksummedDecoder {
         Ok(Some(batch.received.into_boxed_slice().into()))
     }
 
-    /// Consumes a header, which must be in the buffer, and begins its batch.
+    /// Consumes a header, which must be in the buffer, and begins its batch. Fails if the length is damaged or too
+    /// large.
     fn read_header(&mut self) -> Result<PartialBatch, Error> {
         let length_checksum = crc32fast::hash(&self.buffer[..size_of::<u64>()]);
         let bytes = self.buffer.get_u64();

@@ -224,7 +224,7 @@ impl Decoder {
     }
 
     /// Decodes a message of `bytes` bytes, which must be in the buffer. On a `MsgApp` stream it also records the term and the
-    /// last index, from which the next message may continue.
+    /// last index, because the next message may be sent in the short form that omits both.
     fn read_message(&mut self, bytes: usize) -> Result<Message, Error> {
         let encoded = self.buffer.split_to(bytes);
         // Entries share the memory of a batch. Out of any other buffer they are copied, so that they do not keep it alive.
@@ -306,8 +306,8 @@ impl Decoder {
     }
 }
 
-/// Decodes one message. Its entries share the memory of [`Bytes`], and are copied out of a slice, so that they keep no read buffer
-/// in memory.
+/// Decodes one message. If `bytes` is a [`Bytes`], the entries share its memory. If it is a slice, they are copied, so
+/// that they do not keep a read buffer alive.
 ///
 /// # Errors
 ///

@@ -52,7 +52,8 @@ pub(crate) fn approximate_size(message: &Message) -> usize {
     MESSAGE_BYTES + data + message.context.as_ref().map_or(0, Bytes::len)
 }
 
-/// Encodes messages for a stream in order.
+/// Encodes messages for a stream in order. On a `MsgApp` stream each is written in full, never in etcd's short form
+/// that continues the previous message.
 pub(crate) fn encode_batch(kind: StreamKind, messages: Vec<Message>) -> Chunks {
     let mut writer = Writer::default();
     let total_bytes: usize = messages.iter().map(approximate_size).sum();

@@ -74,7 +74,8 @@ impl ConnectionSlots {
         }
     }
 
-    /// Returns a free slot. If there is none, evicts an idle connection and returns `None`.
+    /// Returns a free slot. If there is none, tells an idle connection to close and returns `None`. Its slot becomes
+    /// free only when it has closed, so the caller must wait and try again.
     fn try_acquire(self: &Arc<Self>) -> Option<ConnectionSlot> {
         let mut state = self.state.lock();
         if state.connections.len() >= state.count_max {
@@ -105,7 +106,8 @@ impl ConnectionSlots {
 }
 
 impl State {
-    /// Tells the connection that has been idle longest to close, unless an evicted connection is still open.
+    /// Tells the connection that has been idle longest to close. Does nothing while an evicted connection is still
+    /// open, since that is about to free a slot.
     fn evict_idle(&mut self) {
         if self
             .connections

@@ -29,7 +29,7 @@ const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(50);
 const TIMED_OUT_TEXT: &str = "lease: not answered in time";
 
 /// Handles `POST /quorate/TOPIC`: checks the sender and the checksum, and answers a batch of lease requests or passes the
-/// request to the service. A rejection by the service has status 409.
+/// request to the service. A successful response has a checksum too. A rejection by the service has status 409.
 pub(super) async fn exchange(shared: &Arc<Shared>, request: Request<Incoming>) -> HttpAnswer {
     if request.method() != Method::POST {
         return method_not_allowed(Some("POST"));

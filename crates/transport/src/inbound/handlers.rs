@@ -41,8 +41,8 @@ pub(super) fn probing() -> HttpResponse {
     with_content(StatusCode::OK, "text/plain; charset=utf-8", text)
 }
 
-/// Handles `GET /members`: lists the members. If this member knows none, the response is an error. An etcd member would accept an
-/// empty list as the cluster's members and ask no other member.
+/// Handles `GET /members`: lists the members. If this member knows none yet, it responds with an error, because an etcd
+/// member would accept an empty list as the cluster's members and ask no other member.
 pub(super) fn members(shared: &Arc<Shared>, request: &Request<Incoming>) -> HttpResponse {
     if request.method() != Method::GET {
         return method_not_allowed(Some("GET"));
@@ -66,7 +66,8 @@ pub(super) fn version(shared: &Arc<Shared>, request: &Request<Incoming>) -> Http
     with_content(StatusCode::OK, JSON, json::write_versions(&versions))
 }
 
-/// Handles `POST /members/promote/ID`: promotes a learner.
+/// Handles `POST /members/promote/ID`: promotes the learner with this decimal id, as the user of the token in the
+/// header `Authorization`. Responds with the new list of members.
 pub(super) async fn promote(
     shared: &Arc<Shared>,
     path: &str,
@@ -112,7 +113,8 @@ pub(super) async fn promote(
     with_cluster_id(shared, answer)
 }
 
-/// Handles `GET /members/hashkv`: returns the hash of the keys.
+/// Handles `GET /members/hashkv`: returns the hash of the keys at the revision in the body. A request may omit the
+/// cluster id, but is rejected if it names another cluster.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/corrupt.go `hashKVHandler`.
 pub(super) async fn hash_kv(shared: &Arc<Shared>, request: Request<Incoming>) -> HttpResponse {
@@ -222,6 +224,7 @@ async fn read_lease_body(
                 let text = "request body too large";
                 let mut refused = error(StatusCode::PAYLOAD_TOO_LARGE, text);
                 set_connection_close(&mut refused);
+                // Go's HTTP server uses this older phrase for status 413.
                 let phrase = ReasonPhrase::from_static(b"Request Entity Too Large");
                 refused.extensions_mut().insert(phrase);
                 refused

@@ -48,7 +48,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Number of consecutive failures per log message.
 const ACCEPT_FAILURES_PER_LOG: u32 = 1_200;
 
-/// Accepts connections until the transport is stopped.
+/// Accepts connections until the transport is stopped, and serves each in a task of its own once it has a connection
+/// slot.
 ///
 /// # Cancel safety
 ///
@@ -75,7 +76,7 @@ pub(crate) async fn serve(shared: Arc<Shared>, listener: ActiveListener) {
                     tracing::warn!(error = %error, "failed to accept a peer connection");
                 }
                 failures = failures.wrapping_add(1);
-                // The process may be out of file descriptors.
+                // The process may be out of file descriptors, so free one by closing an idle connection.
                 shared.connection_slots.evict_idle();
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
@@ -83,7 +84,8 @@ pub(crate) async fn serve(shared: Arc<Shared>, listener: ActiveListener) {
     }
 }
 
-/// Serves one connection. Once it carries the entries for a peer, it moves to the stream thread of that peer, if there is one.
+/// Serves one connection. If a peer opens its `MsgApp` stream on it, the connection moves to the thread that writes the
+/// entries for this peer, if there is one, so that checksums and encryption do not delay the other connections.
 async fn serve_on_its_thread(
     shared: Arc<Shared>,
     incoming: quorate_net::Incoming,
@@ -102,8 +104,9 @@ async fn serve_on_its_thread(
     }
 }
 
-/// Serves one connection until it closes. All incoming connections pass through here. If a peer opens its stream of entries,
-/// `on_entry_stream` gets its id.
+/// Completes the TLS handshake, if any, and serves one connection until it closes, its `slot` is taken for another one,
+/// or the transport stops. All incoming connections pass through here. If a peer opens its `MsgApp` stream,
+/// `on_entry_stream` gets the peer's id.
 async fn serve_connection(
     shared: Arc<Shared>,
     incoming: quorate_net::Incoming,

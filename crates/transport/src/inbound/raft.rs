@@ -43,6 +43,8 @@ pub(super) async fn pipeline(shared: &Arc<Shared>, request: Request<Incoming>) -
 }
 
 /// Reads, checks and decodes a posted raft message, passes it to the receiver, and returns the HTTP response.
+///
+/// A sender that is not known from the log yet is added as a remote, so that raft's replies can reach it.
 async fn receive_message(shared: &Arc<Shared>, request: Request<Incoming>) -> HttpResponse {
     add_remote_from_request(shared, &request);
     let urls = peer_urls(&request);
@@ -74,11 +76,13 @@ async fn receive_message(shared: &Arc<Shared>, request: Request<Incoming>) -> Ht
     if check_message(shared, &message).is_err() {
         return processing_error();
     }
+    // A peer that sends no checksum may have been restarted as etcd, so it must not get a snapshot with one.
     let has_no_checksum = matches!(checksum, Ok(None));
     if has_no_checksum && let Some(peer) = shared.peers.read().get(&from) {
         peer.state.record_plain_post();
     }
-    // Only unknown senders are passed to `contacted` here. For peers this happens when they open a stream.
+    // Tell the receiver that an unknown member has contacted this one. Known peers are reported when they open a
+    // stream.
     if sender_in_header == Some(from) && !shared.peers.read().contains_key(&from) {
         shared.receiver.contacted(from, urls);
     }
@@ -94,6 +98,9 @@ async fn receive_message(shared: &Arc<Shared>, request: Request<Incoming>) -> Ht
 }
 
 /// Decodes a posted message, and checks its body against the `checksum` in the headers. The error is the reason for the log.
+///
+/// `checksum` is `Ok(None)` if the request has none, which `requires_checksum` must allow, and an error if its checksum
+/// headers are inconsistent.
 fn decode_checked(
     shared: &Shared,
     body: &[u8],
@@ -151,12 +158,13 @@ pub(super) fn is_paused(shared: &Shared, from: MemberId) -> bool {
     peers.get(&from).is_some_and(|peer| peer.state.is_paused())
 }
 
-/// Returns true if messages from this sender must have a checksum, so that one without it counts as damaged.
+/// Returns true if a message from `from` must have a checksum, so that one without it counts as damaged.
+/// `sender_in_header` is the sender's id according to the request headers.
 ///
-/// This holds for a Quorate peer while one of its streams is open; afterwards it may return as etcd. It also holds for an
-/// unknown sender if all known peers are Quorate members, because the sender's id itself may have changed. The exception
-/// is a sender whose id is also in the request headers: this can be an etcd member that was just added and is already the
-/// leader.
+/// A Quorate peer must send checksums while one of its streams is open; afterwards it may have been restarted as etcd.
+/// An unknown sender must if all known peers are Quorate members, because its id may itself be a result of the damage.
+/// The exception is a sender whose id the headers confirm: it can be an etcd member that was just added and is already
+/// the leader.
 pub(super) fn requires_checksum(
     shared: &Shared,
     from: MemberId,
@@ -208,8 +216,11 @@ fn parse_stream_path(path: &str) -> Option<(StreamKind, &str)> {
     Some((kind, id))
 }
 
-/// Checks the path, sender and recipient of a request for a stream, and attaches the response body to the peer's
-/// writer.
+/// Checks the path, sender and recipient of a request for a stream, negotiates checksums, and attaches the response
+/// body to the peer's writer.
+///
+/// A sender that is not a peer yet is rejected, but added as a remote, so that it gets messages as POST requests. As in
+/// etcd, the sender is checked before the recipient; `outbound/identify.rs` relies on this order.
 fn begin_stream(
     shared: &Arc<Shared>,
     path: &str,
@@ -258,8 +269,8 @@ fn begin_stream(
     let checksum_header = checksum_in(request.headers());
     let requests_checksums = matches!(checksum_header, Ok(Some(value)) if *value == CRC32);
     let checksummed = shared.config.checksums && requests_checksums;
-    // A stream lasts long, so one without checksums is refused until the peer is known to be etcd. POST requests carry the
-    // messages meanwhile.
+    // A stream lasts long, so one without checksums is refused while the peer counts as a Quorate member: its request
+    // may have been damaged. POST requests carry the messages until the peer is known to run etcd.
     let lacks_checksums = shared.config.checksums && !requests_checksums && peer.state.is_quorate();
     if checksum_header.is_err() || lacks_checksums {
         return Err(reject(StatusCode::BAD_REQUEST, "stream without checksums"));

@@ -99,7 +99,8 @@ pub(super) fn method_not_allowed(allowed: Option<&'static str>) -> HttpResponse 
     answer
 }
 
-/// Creates a redirect to another path. `location` must not contain bytes that are special in a header.
+/// Creates a 307 redirect to another path. As in Go, a GET or HEAD request also gets an HTML link to it. `location`
+/// must not contain bytes that are special in a header.
 pub(super) fn redirect(method: &Method, location: &str) -> HttpResponse {
     let status = StatusCode::TEMPORARY_REDIRECT;
     let mut answer = if method == Method::GET || method == Method::HEAD {

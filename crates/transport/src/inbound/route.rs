@@ -40,7 +40,8 @@ pub(super) async fn handle(shared: &Arc<Shared>, request: Request<Incoming>) -> 
         RouteTarget::Path(path) => path,
         RouteTarget::Redirect(location) => return redirect(request.method(), &location),
     };
-    // The next request on the connection would follow a long body that nobody reads.
+    // To reach the next request, a long body that the handler ignores would have to be read. The connection is closed
+    // instead.
     let leaves_body_unread = has_long_body(&request) && !is_body_read(request.method(), &path);
     let mut answer = dispatch(shared, &path, request).await;
     if leaves_body_unread {
@@ -92,7 +93,8 @@ fn is_body_read(method: &Method, path: &str) -> bool {
     }
 }
 
-/// Rejects a sender of another cluster or with an incompatible version.
+/// Rejects a sender of another cluster or with an incompatible version, and logs that. Also records the time of a
+/// contact with another cluster in `met_other_cluster`.
 pub(super) fn check_sender(
     shared: &Arc<Shared>,
     request: &Request<Incoming>,
@@ -107,7 +109,7 @@ pub(super) fn check_sender(
     let from = header_text(SERVER_FROM);
     let cluster = header_text(CLUSTER_ID);
     let id = id_in(request.headers(), SERVER_FROM).map_or(0, |id| id.0);
-    // A member that decides how to start has no ids yet.
+    // A member that is still deciding how to start sends 0 for both ids. It is rejected too, but that is expected.
     let is_starting = id == 0 && cluster == Some("0");
     let is_other_cluster = matches!(refusal, Error::ClusterMismatch);
     if is_other_cluster && !is_starting {

@@ -56,7 +56,8 @@ pub(super) async fn receive(shared: &Arc<Shared>, request: Request<Incoming>) ->
     answer
 }
 
-/// Reads and checks the raft message of a snapshot, stores the image that follows it, and returns the HTTP response.
+/// Reads and checks the raft message of a snapshot, stores the image that follows it, hands both to the receiver, and
+/// returns the HTTP response. An unknown sender is added as a remote first, so that raft's reply can reach it.
 async fn receive_snapshot(shared: &Arc<Shared>, request: Request<Incoming>) -> HttpResponse {
     let began = Instant::now();
     add_remote_from_request(shared, &request);
@@ -151,12 +152,14 @@ fn check(shared: &Shared, message: &Message) -> Result<(), ErrorResponse> {
     Ok(())
 }
 
-/// Reads the raft message at the start of a snapshot's body. Also returns the image bytes that were read with it.
+/// Reads the raft message at the start of a snapshot's body, and adds the received bytes to `checksum`. Also returns
+/// the image bytes that were read with the message.
 async fn read_message(
     shared: &Shared,
     body: &mut Incoming,
     checksum: &mut ChecksumReader,
 ) -> Result<(Message, Bytes), Error> {
+    // The decoder needs the sender's id only on `MsgApp` streams.
     let unknown_sender = MemberId(0);
     let mut decoder = Decoder::new(
         StreamKind::Message,
@@ -206,7 +209,8 @@ impl ChecksumReader {
         Ok(())
     }
 
-    /// Adds received bytes. Returns the bytes that are certainly not part of the checksum.
+    /// Adds received bytes to the checksum, and returns them. The last `BYTES` bytes are held back until more arrive,
+    /// because they may be the checksum itself.
     fn take_payload(&mut self, data: &Bytes) -> Bytes {
         let Some(hasher) = &mut self.hasher else {
             return data.clone();
@@ -268,8 +272,8 @@ async fn store(
     let writing = shared.threads.run(move || {
         let file = write(&*images, queue)?;
         let form = file.form();
-        // This runs on the writing thread, because the request may be cancelled at any time. The receiver must get every image
-        // that was kept.
+        // Deliver on the writing thread, which cannot be cancelled like the request. Otherwise an image could be kept
+        // on disk without the receiver learning of it.
         file.deliver(message, &*receiver).map(|()| form)
     });
     let transfer = async move {
@@ -291,7 +295,8 @@ async fn store(
         Ok(())
     };
     let transferred: Result<(), Error> = transfer.await;
-    // The channel is closed now, so the writing thread stops. Only after that it is certain that no incomplete image remains.
+    // The channel is closed now, so the writing thread stops. Wait for it even after a failed transfer, so that the
+    // incomplete image is removed before the response is sent.
     let written = writing.await.map_err(|_| Error::Stopped)?;
     transferred?;
     Ok(written?)

@@ -31,8 +31,8 @@ const EMPTY: &str = "empty";
 /// Largest number of callers that are remembered.
 const CALLERS_MAX: usize = 16;
 
-/// A member that has not started. It shows a token, by which others can tell whether an address leads to its process, and
-/// remembers the members that contact it.
+/// State of a member that has not started. Its responses contain a token, by which others can tell whether an address
+/// leads to its process. It also remembers the members that contact it.
 #[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct Newcomer {
@@ -53,7 +53,8 @@ impl Newcomer {
         }
     }
 
-    /// Sets whether it has no data, and has never had any as far as it knows. Sets the topic to which it responds, with the response.
+    /// Sets what the member tells others. `is_empty` means that it has no data, and has never had any as far as it
+    /// knows. `told` is the one topic that it answers, with the response.
     pub fn show(&self, is_empty: bool, told: Option<(&'static str, Bytes)>) {
         self.is_empty.store(is_empty, Ordering::Relaxed);
         *self.told.lock() = told;
@@ -113,8 +114,8 @@ fn unavailable(text: String) -> Response<Bytes> {
 }
 
 /// Responds to every request on a listener with status 503, which says that this member has not started yet. Members that
-/// bootstrap a cluster together send requests to each other first, and this way none of them waits. The function runs until it
-/// is dropped. It needs a tokio runtime with time and I/O enabled.
+/// bootstrap a cluster together first send requests to each other, and would otherwise all wait. The function runs
+/// until it is dropped. It needs a tokio runtime with time and I/O enabled.
 ///
 /// Differs from etcd, where these requests wait until they time out.
 ///
@@ -148,7 +149,8 @@ pub async fn serve_while_starting(
     serve_as_newcomer(listener, server_version, Arc::default()).await
 }
 
-/// Does the same as [`serve_while_starting`] in the name of `newcomer`.
+/// Does the same as [`serve_while_starting`], but the responses carry the token and state of `newcomer`, which also
+/// records the callers.
 #[doc(hidden)]
 pub async fn serve_as_newcomer(
     listener: Listener,
@@ -180,7 +182,7 @@ pub async fn serve_probes(
     .await
 }
 
-/// Serves one request on each connection.
+/// Accepts connections until it is dropped. Answers one request on each with `respond`, and then closes it.
 async fn serve(
     listener: Listener,
     respond: impl Fn(&Parts) -> Response<Bytes> + Send + Sync + 'static,

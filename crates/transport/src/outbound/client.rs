@@ -216,6 +216,7 @@ impl PeerClient {
         call.headers.insert(CLUSTER_ID, id);
         call.body = Bytes::from(json::write_hash_request(revision));
         self.try_each_url(urls, &call, |reply| {
+            // etcd sends these rejections only as text, so they are recognized by that.
             let text = reply.text();
             let is_refused = matches!(
                 reply.status,

@@ -141,7 +141,8 @@ pub(super) fn read_response(reply: &PeerResponse) -> Result<Bytes, Error> {
     }
 }
 
-/// Sends queued lease requests in batches until the task is aborted. Each batch has all requests that are waiting, up to a limit.
+/// Sends queued lease requests in batches until the task is aborted. Each batch has all requests that are waiting, up
+/// to `BATCH_REQUESTS_MAX`. At most `BATCHES_MAX` batches are in flight.
 ///
 /// # Cancel safety
 ///
@@ -173,7 +174,7 @@ pub(crate) async fn run_lease_batches(
     }
 }
 
-/// Sends one batch, and passes the responses to its waiters.
+/// Sends one batch, and passes the responses to its waiters. If the batch as a whole fails, each gets `Error::Closed`.
 async fn send_lease_batch(
     shared: Arc<Shared>,
     peer: Arc<PeerState>,

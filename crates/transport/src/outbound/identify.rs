@@ -79,6 +79,7 @@ pub(crate) async fn responds_like_a_member(
         }
         false
     };
+    // This future is the time limit: it ends after that number of round trips to the connected peers.
     let measured_timeout = async {
         for _ in 0..FIRST_REQUEST_ROUND_TRIPS {
             let urls = connected_urls(shared);
@@ -139,13 +140,14 @@ async fn identify(
     }
 }
 
-/// Returns true if the member at a URL has the given member as a peer. Returns `None` if there is no clear response from a member
-/// of this cluster.
+/// Returns true if the member at `url` has the member `id` as a peer, by requesting a stream in the name of `id`.
+/// Returns `None` if there is no clear response from a member of this cluster.
 async fn has_peer(shared: &Shared, url: &PeerUrl, id: MemberId, timeout: Duration) -> Option<bool> {
     let mut headers = shared.identity.request_headers();
     // Otherwise the other member would store this member's URLs as those of `id`.
     headers.remove(PEER_URLS);
-    // No member has the id 0, so the stream is always rejected. The status tells at which check.
+    // No member has the id 0, so the stream is always rejected: with 404 if the sender is not a peer, and otherwise
+    // with 412 for the wrong recipient.
     headers.insert(RAFT_TO, HeaderValue::from_static("0"));
     let call = PeerRequest {
         method: Method::GET,

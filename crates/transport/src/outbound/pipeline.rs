@@ -87,8 +87,10 @@ pub(crate) async fn run_pipeline(
     }
 }
 
-/// Sends one message and returns its size in bytes. A request may be repeated after a connection failure, except for proposals:
-/// raft would append and apply a repeated proposal twice.
+/// Sends one message and returns its size in bytes. After a failure, the peer's next URL is selected.
+///
+/// A request may be repeated after a connection failure, except for proposals: raft would append and apply a repeated
+/// proposal twice.
 async fn post(shared: &Shared, peer: &PeerState, message: &Message) -> Result<usize, Error> {
     let body = Bytes::from(message.encode_to_vec());
     let bytes = body.len();

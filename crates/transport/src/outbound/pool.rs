@@ -119,7 +119,9 @@ impl Pool {
         response.ok_or(step.timed_out())?
     }
 
-    /// Sends a request on an idle connection or a new one, without a time limit for the response.
+    /// Sends a request on an idle connection, without a time limit for the response. Uses a new connection if there is
+    /// no idle one, or if it fails and the request can safely be repeated. Keeps `step` up to date for the caller's
+    /// timeout error.
     async fn call_untimed(
         &self,
         url: &PeerUrl,
@@ -199,7 +201,8 @@ impl Pool {
         })
     }
 
-    /// Removes the most recently used idle connection to a URL from the pool, if one is still usable.
+    /// Removes the most recently used idle connection to a URL from the pool, if one is still usable. An idempotent
+    /// request accepts an older one, because it can be repeated if the peer has just closed the connection.
     fn take_idle(&self, url: &PeerUrl, is_idempotent: bool) -> Option<SendRequest<RequestBody>> {
         let mut idle = self.idle.lock();
         let connections = idle.get_mut(url.as_str())?;
@@ -240,7 +243,7 @@ impl Pool {
     }
 }
 
-/// Opens a connection and starts the task that drives it.
+/// Opens a connection and starts the task that drives it. Keeps `step` up to date, for a caller that times out.
 ///
 /// # Cancel safety
 ///

@@ -65,8 +65,9 @@ impl OutgoingSnapshot {
 }
 
 impl SnapshotSender {
-    /// Starts sending a snapshot. A running transfer from an earlier term is aborted, because the peer would reject it. If any
-    /// other transfer is running, the new snapshot is reported as failed instead.
+    /// Starts sending the snapshot of `message`, whose data `open` opens. A running transfer from an earlier term is
+    /// aborted, because the peer would reject it. If any other transfer is running, the new snapshot is reported as
+    /// failed instead.
     pub(crate) fn send(
         &self,
         shared: &Arc<Shared>,
@@ -124,7 +125,8 @@ pub(crate) fn open_from_source(shared: &Shared, message: &Message) -> OpenSnapsh
     })
 }
 
-/// Sends one snapshot and reports the result to raft.
+/// Sends one snapshot and reports the result to raft. After a failure, it also marks the peer as inactive and
+/// unreachable, and selects its next URL.
 ///
 /// `progress_guard` is the caller's guard against a second transfer to this peer. It is dropped before the report, because
 /// raft may then send the next snapshot immediately.
@@ -184,6 +186,9 @@ struct SentSnapshot {
 }
 
 /// Chooses the format of a snapshot, posts it on a new connection, and waits until the peer has stored it.
+///
+/// A Quorate peer is offered rows, which it can load while they arrive, unless checksums are off or its last snapshot
+/// has failed. In all other cases etcd's database image is requested from `open`.
 async fn post(
     shared: &Shared,
     peer: &PeerState,
@@ -210,8 +215,8 @@ async fn post(
         bytes_read,
         ended,
     } = ReadAhead::begin(&shared.threads, move || open(wanted)).await?;
-    // An etcd member would store the checksum as a part of the image. This is checked again, because the peer may have requested
-    // checksums while the image was being opened.
+    // Only a peer that has requested a checksum gets one, since an etcd member would store it as a part of the image.
+    // This is checked again, because the peer may have requested checksums while the image was being opened.
     let checksummed = takes_checksums();
     tracing::info!(
         "snapshot-index" = index,

@@ -50,7 +50,8 @@ const IGNORED: &str = "request sent was ignored by remote peer";
 const REJECTION_BYTES_MAX: usize = 4096;
 
 /// Opens a stream from a peer and passes its messages to the receiver, until the task is aborted. Opens it again whenever it
-/// ends, with a growing pause after failed attempts.
+/// ends, with a growing pause after failed attempts. Marks the peer as active or inactive accordingly, and reports it
+/// as gone if nobody listens at its URLs.
 ///
 /// # Cancel safety
 ///
@@ -62,6 +63,7 @@ pub(crate) async fn run_stream(shared: Arc<Shared>, peer: Arc<PeerState>, kind: 
     loop {
         let began = Instant::now();
         let opened = open_stream(&shared, &peer, kind).await;
+        // Both streams of a peer fail together, so only one of them checks whether its process has ended.
         if kind == StreamKind::Message && is_refusal(&opened) {
             report_if_gone(&shared, &peer).await;
         }
@@ -79,6 +81,7 @@ pub(crate) async fn run_stream(shared: Arc<Shared>, peer: Arc<PeerState>, kind: 
                     "remote-peer-id" = %peer.id,
                     "established TCP streaming connection with remote peer"
                 );
+                // While this guard lives, posted messages of the peer must have checksums too.
                 let stream_guard = checksummed.then(|| peer.count_checksummed_stream());
                 let error = read_stream(&shared, &peer, kind, body, checksummed).await;
                 // A stream that has lasted is opened again at once, and the next pauses grow from a very short one.
@@ -105,7 +108,8 @@ pub(crate) async fn run_stream(shared: Arc<Shared>, peer: Arc<PeerState>, kind: 
     }
 }
 
-/// Marks the peer as inactive after a stream could not be opened. Warns if its version or its cluster was the reason.
+/// Marks the peer as inactive after a stream could not be opened. Warns if its version or its cluster was the reason,
+/// and records whether a member of another cluster responds at its URL.
 fn record_open_failure(shared: &Shared, peer: &PeerState, kind: StreamKind, error: &Error) {
     let is_foreign = matches!(error, Error::ClusterMismatch);
     peer.is_foreign.store(is_foreign, Ordering::Relaxed);
@@ -155,13 +159,14 @@ async fn open_stream(
     opened
 }
 
-/// Returns the time that a peer has to accept a stream, or to show that it runs. A busy peer may miss an election timeout each time.
+/// Returns the time that a peer has to accept a stream or to answer a probe. An election timeout alone would be too
+/// short for a busy peer.
 fn response_timeout(shared: &Shared) -> Duration {
     RESPONSE_TIMEOUT.max(shared.config.election_timeout)
 }
 
-/// Requests a stream on `sender`, and checks the response. Records whether the peer is a Quorate member, and tells the
-/// receiver if the response says that this member was removed.
+/// Requests a stream on `sender`, and checks the response. Records the peer's version and whether it is a Quorate
+/// member, and tells the receiver if the response says that this member was removed.
 async fn request_stream(
     shared: &Shared,
     peer: &PeerState,
@@ -196,7 +201,9 @@ async fn request_stream(
             peer.set_server_version(version);
             let checksummed = match checksum_in(&parts.headers)? {
                 Some(value) if *value == CRC32 => true,
-                // A Quorate peer always uses checksums. The response was changed on the way, or etcd has replaced the peer.
+                // A peer that was known as Quorate has no checksums: either the response was damaged, or etcd has
+                // replaced the peer. `record_plain_stream` accepts that only after several attempts, and any other peer
+                // at once.
                 None if peer.record_plain_stream() => false,
                 _ => return Err(Error::Malformed("response from a peer that uses checksums")),
             };
@@ -237,7 +244,8 @@ pub(crate) fn parse_rejection(reply: &PeerResponse) -> Error {
     }
 }
 
-/// Decodes a stream and passes its messages to the receiver until the stream fails or ends. Returns the reason.
+/// Decodes a stream and passes its messages to the receiver until the stream fails or ends. Returns the reason. A
+/// stream also fails if it is silent for too long, or makes almost no progress inside a message.
 async fn read_stream(
     shared: &Shared,
     peer: &PeerState,
@@ -318,8 +326,9 @@ impl StallDetector {
         }
     }
 
-    /// Records a read of `bytes` bytes, and returns true if the stream is stalled. `is_inside_message` is true if a message
-    /// is still incomplete after this read.
+    /// Records a read of `bytes` bytes, and returns true if the stream is stalled: during `window_time`, an incomplete
+    /// message has got several reads but few bytes, which are then likely heartbeats taken for its content.
+    /// `is_inside_message` is true if a message is still incomplete after this read.
     fn detect_stall(&mut self, bytes: usize, is_inside_message: bool) -> bool {
         let now = Instant::now();
         // Heartbeats leave no gap this long. So one of the two members was paused, and the stream has not stalled.
@@ -382,8 +391,11 @@ fn decode_messages(decoder: &mut Decoder, messages: &mut Vec<Message>) -> Result
     Ok(())
 }
 
-/// Waits for the next bytes. After `silence_max` it marks the peer as inactive, but fails only once the peer has responded on
-/// another connection. A peer that does not respond at all is paused or unreachable. Its data on this stream will arrive later.
+/// Waits for the next bytes of a stream. After `silence_max` it marks the peer as inactive and probes it on another
+/// connection.
+///
+/// Fails for silence only if the peer answers a probe, since that shows that just this stream is broken. A peer that
+/// does not respond at all is paused or unreachable, and its data on this stream will arrive later.
 async fn next_frame(
     shared: &Shared,
     peer: &PeerState,
@@ -417,7 +429,7 @@ async fn next_data(body: &mut Incoming) -> Result<Bytes, Error> {
     }
 }
 
-/// Sends probes until the peer responds.
+/// Sends a probe every half election timeout until the peer responds. Selects its next URL after each failure.
 async fn wait_for_probe_response(shared: &Shared, peer: &PeerState) {
     loop {
         let began = Instant::now();

@@ -124,6 +124,7 @@ impl Transport {
                 let renewed = peer.query_lease(LeaseRequest::Renew(id)).await?;
                 return Ok(renewed.remaining);
             }
+            // Each such request needs a connection of its own, so their number is limited.
             let _permit = shared.lease_request_permits.acquire().await;
             client.renew_lease(&urls, id, timeout).await
         };
@@ -158,6 +159,7 @@ impl Transport {
                     keys: Vec::new(),
                 });
             }
+            // Each such request needs a connection of its own, so their number is limited.
             let _permit = shared.lease_request_permits.acquire().await;
             client.time_to_live(&urls, id, keys, timeout).await
         };

@@ -68,7 +68,7 @@ pub(crate) fn put_role(layout: &Layout, role: &Role) -> RequestOp {
     txn::put(layout.role(&role.name), to_go_json(role))
 }
 
-/// Keeps only the first of equal roles, and gives the user `root` its role, whatever is stored.
+/// Removes duplicates from a user's roles, and adds the role `root` to the user `root` if it is missing.
 fn normalize_roles(user: &mut User) {
     if let Some(roles) = &mut user.roles
         && roles.len() > 1
@@ -118,7 +118,8 @@ impl Tree<'_> {
             return Ok(None);
         };
         normalize_roles(&mut user);
-        // etcd has the hash in the record of the user.
+        // The hash has a key of its own. Without that key, any hash in the user's record stays, which is where etcd
+        // stores it.
         if let Some(hash) = self.record(&self.layout.password(name))? {
             user.password = String::from_utf8_lossy(&hash.value).into_owned();
         }
@@ -198,7 +199,8 @@ impl Tree<'_> {
         })
     }
 
-    /// Builds a transaction that runs `ops` only if the auth records that `request` depends on are unchanged.
+    /// Builds a transaction that runs `ops` only if the auth records that `request` depends on are unchanged, and no
+    /// import has happened. It also writes the action key, so that it counts as a write of the v2 API.
     fn auth_txn(
         &self,
         request: &AuthRequest,
@@ -244,7 +246,7 @@ impl Tree<'_> {
             .ok_or_else(|| auth_error(404, format!("User {name} does not exist.")))
     }
 
-    /// Decodes all JSON records in a key range, and skips invalid ones.
+    /// Decodes all JSON records in a key range, and skips invalid ones. Fails if the range exceeds `LIST_LIMIT`.
     fn all<T: GoStruct>(&self, range: (Bytes, Bytes)) -> Result<Vec<T>, Error> {
         let (key, range_end) = range;
         let mut limit = LIST_LIMIT;
@@ -269,7 +271,8 @@ impl Tree<'_> {
         Ok(())
     }
 
-    /// Returns the JSON body of the response to a `GET` of `target`.
+    /// Returns the JSON body of the response to a `GET` of `target`. Users are listed with the full contents of their
+    /// roles, which together may have at most `EXPANDED_ROLES_BYTES_MAX`.
     fn describe(&self, target: &AuthTarget) -> Result<String, Error> {
         let mut bytes_left = EXPANDED_ROLES_BYTES_MAX;
         Ok(match target {
@@ -317,7 +320,8 @@ impl Tree<'_> {
         })
     }
 
-    /// Returns the operations that turn authentication on or off. Turning it on also creates a missing guest role.
+    /// Returns the operations that turn authentication on or off. Fails if it is in that state already. Turning it on
+    /// needs the user `root`, and creates a guest role with all permissions if there is none.
     fn switch_auth(&self, is_on: bool) -> Result<Vec<RequestOp>, Error> {
         if self.is_auth_enabled()? == is_on {
             return Err(auth_error(
@@ -343,6 +347,9 @@ impl Tree<'_> {
     }
 
     /// Returns the user that a `PUT` creates or changes, and the status of the response. Stores nothing.
+    ///
+    /// A request is an update if it grants or revokes roles, or if it names an existing user and lists no roles. Any
+    /// other creates the user. As in etcd, a creation has status 201 only if it lists no roles.
     fn changed_user(&self, body: &UserBody) -> Result<(User, u16), Error> {
         let requested = &body.user;
         let name = &requested.name;
@@ -406,6 +413,7 @@ impl Tree<'_> {
             password: password.clone(),
             roles: Some(roles.into_iter().cloned().collect()),
         };
+        // Only grants are checked, so that a user who already has too many roles can still be changed otherwise.
         if !body.grant.is_empty() {
             check_role_count(&user)?;
         }
@@ -416,7 +424,8 @@ impl Tree<'_> {
         Ok(user)
     }
 
-    /// Returns the role after a `PUT` that changes it, or `None` if the request creates it.
+    /// Returns the role after a `PUT` that changes it, or `None` if the request creates it. Fails for the role `root`,
+    /// for the creation of an existing role, and for an update that changes nothing.
     fn changed_role(&self, body: &RoleBody) -> Result<Option<Role>, Error> {
         let name = &body.role.name;
         // A request that neither grants nor revokes anything creates the role.
@@ -454,7 +463,8 @@ impl Tree<'_> {
         Ok(Some(role))
     }
 
-    /// Returns the operations that delete a user and its password hash.
+    /// Returns the operations that delete a user and its password hash. Fails if the user does not exist, or is `root`
+    /// while authentication is on.
     fn delete_user(&self, name: &str) -> Result<Vec<RequestOp>, Error> {
         if name == ROOT && self.is_auth_enabled()? {
             return Err(auth_error(
@@ -487,7 +497,8 @@ fn reject_root_role(name: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// Adds `grant` to `patterns` and removes `revoke`. `kind` ("read" or "write") is for the error of a duplicate grant.
+/// Adds `grant` to `patterns`, removes `revoke`, and sorts the result. Granting a pattern twice is an error, for whose
+/// text `kind` is "read" or "write". Revoking a missing one is not.
 fn merge_patterns(
     kind: &str,
     patterns: &mut Option<Vec<String>>,

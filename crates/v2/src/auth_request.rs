@@ -112,7 +112,7 @@ impl AuthTarget {
 }
 
 impl AuthRequest {
-    /// Parses a request.
+    /// Parses a request. Only a `PUT` of a user or a role has a body, whose name must match that in `target`.
     ///
     /// # Errors
     /// The body of a `PUT` is invalid.

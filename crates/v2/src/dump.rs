@@ -46,7 +46,8 @@ impl Dump {
     ) -> Result<Self, Error> {
         let by_key: BTreeMap<_, _> = records.iter().map(|record| (&record.key, record)).collect();
         let indexes = Indexes::new(by_key.get(&layout.import).copied())?;
-        // `assemble` picks the records of each part out of all of them.
+        // `assemble` takes the records of nodes, of `created` keys and of `ttl` keys, and ignores other keys in each
+        // list.
         let nodes = assemble(layout, indexes, [records; 3]).into_iter();
         let mut dump = Self {
             index: indexes.index(revision),

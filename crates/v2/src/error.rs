@@ -140,7 +140,8 @@ impl Error {
         }
     }
 
-    /// Returns the body of the response.
+    /// Returns the body of the response, in etcd's JSON format. An error of the store appears as a "Raft Internal
+    /// Error".
     pub fn to_json(&self) -> Vec<u8> {
         match self {
             Self::Key { code, cause, index } => {

@@ -158,13 +158,13 @@ impl ExpiryQueue {
         Ok(())
     }
 
-    /// Schedules a node from the value of its `ttl` key, with an extra delay on a follower. An invalid value removes
-    /// it.
+    /// Schedules a node from `value`, the value of its `ttl` key, with an extra delay on a follower. If the value is
+    /// invalid, the node is removed from the queue.
     fn insert(&mut self, now_ns: i64, path: &KeyPath, value: &[u8]) {
         let Some((expiration_ns, ttl_s)) = parse_ttl(value) else {
             return self.remove(path);
         };
-        // A second load must not restart the wait of a follower.
+        // The same key is seen again when the queue is reloaded. That must not restart the wait of a follower.
         let known = self.times.get(path);
         if known.is_some_and(|known| known.expiration_ns == expiration_ns) {
             return;

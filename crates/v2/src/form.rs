@@ -63,7 +63,8 @@ impl<'a> Form<'a> {
         Ok(self.boolean(name, "\"")?.unwrap_or(false))
     }
 
-    /// Parses a boolean parameter; `None` if it is absent. The error text puts `quote` on both sides of the name.
+    /// Parses a boolean parameter; `None` if it is absent. The error text puts `quote` on both sides of the name,
+    /// because etcd quotes the names of some parameters and not of others.
     pub(crate) fn boolean(&self, name: &str, quote: &str) -> Result<Option<bool>, Error> {
         let Some(text) = self.text(name) else {
             return Ok(None);

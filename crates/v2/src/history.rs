@@ -106,8 +106,8 @@ impl<'a> HistorySearch<'a> {
         Ok(past)
     }
 
-    /// Takes the saved state of the search. If there is none, or an import has happened since, begins a new search of
-    /// the revisions before `end`.
+    /// Takes the saved state of the search. If there is none, or an import has changed the indexes since, begins a new
+    /// search of the revisions before `end`.
     fn resume(&mut self, tree: &Tree<'_>, end: i64) -> Result<Past, Error> {
         if let Some(past) = self.past.take()
             && past.indexes == tree.indexes
@@ -198,8 +198,9 @@ impl Past {
         Ok(())
     }
 
-    /// Reads one batch of the remaining revisions, and collects the changes that the watch sees. Fails with "history
-    /// cleared" once too many bytes were searched.
+    /// Reads one batch of the remaining revisions, and collects the changes that the watch sees. Ends the search, and
+    /// sets `is_full`, after the first change for a long poll or `PAST_BYTES_MAX` for a stream. Fails with "history
+    /// cleared" once more than `SCAN_BYTES_MAX` were searched.
     fn step(&mut self, tree: &Tree<'_>, watch: &Watch) -> Result<(), Error> {
         let Some((from, to)) = self.spans.pop_front() else {
             return Ok(());
@@ -286,7 +287,7 @@ pub(crate) fn changes_of(layout: &Layout, revision: &RevisionEvents) -> Result<V
         return Ok(changes_of_v3_write(changes.collect()));
     };
     let Some(action) = Action::from_name(&decode(&action_put.record)?.value) else {
-        // No watch sees a refresh.
+        // The action is `refresh`, which no watch sees.
         return Ok(Vec::new());
     };
     // The write's own node has the longest path of a put, or the shortest of a removal. The other keys are its new ancestors,
@@ -308,7 +309,8 @@ pub(crate) fn changes_of(layout: &Layout, revision: &RevisionEvents) -> Result<V
     }])
 }
 
-/// Leaves out the removals of nodes whose directory is removed too, and detaches the paths of the other changes.
+/// Turns the node changes of a v3 client's write into those that watches see: the removal of a directory stands for the
+/// removals of its children. Also copies each path, so that it does not keep the store's record in memory.
 fn changes_of_v3_write(mut changes: Vec<Change>) -> Vec<Change> {
     let removed_dirs: BTreeSet<KeyPath> = changes
         .iter()
@@ -360,8 +362,10 @@ impl Tree<'_> {
         }))
     }
 
-    /// Returns the first revision that a watch must search for its `wait_index`. Fails if the history no longer reaches
-    /// back that far.
+    /// Returns the first revision that a watch must search for its `wait_index`, or the next one if that is 0.
+    ///
+    /// Fails with "history cleared" if the index is from before an import, if more than `HISTORY_CHANGES_MAX` writes
+    /// have followed it, or if a compaction has removed a change that the watch might need.
     fn start_revision(&self, watch: &Watch) -> Result<i64, Error> {
         let wait_index = watch.wait_index;
         if wait_index == 0 {
@@ -374,7 +378,8 @@ impl Tree<'_> {
             .indexes
             .revision(wait_index)
             .max(self.indexes.import_revision + 1);
-        // An event needs the revision before its own too.
+        // An event is built from the tree before its revision too, so the oldest usable revision follows the
+        // compaction.
         let start = requested.max(self.reader.compact_revision() + 1);
         let is_requested_compacted = requested < start;
         if start > self.revision + 1 {
@@ -397,6 +402,7 @@ impl Tree<'_> {
             let oldest = self.revision_of_write(first_kept_write, start)?;
             return Err(self.cleared(self.indexes.index(oldest), wait_index));
         }
+        // No v2 write was compacted away, but a v3 client may have changed a watched node in the compacted revisions.
         if is_requested_compacted && before_start.has_compacted_change(watch, requested)? {
             return Err(self.cleared(self.indexes.index(start), wait_index));
         }
@@ -441,7 +447,8 @@ impl Tree<'_> {
         self.error(ErrorCode::EventIndexCleared, cause)
     }
 
-    /// Returns the revision of the last write of the v2 API, and the number of these writes.
+    /// Returns the revision of the last write of the v2 API, and the number of these writes. Each of them puts the
+    /// action key, so these are its mod revision and its version.
     fn last_change(&self) -> Result<(i64, i64), Error> {
         let action = self.record(&self.layout.action)?;
         Ok(action.map_or((0, 0), |action| (action.mod_revision, action.version)))
@@ -453,7 +460,8 @@ impl Tree<'_> {
         if to.saturating_sub(from) <= SCAN_REVISIONS_MAX {
             return Ok(vec![(from, to)]);
         }
-        // The action key leads from each write to the one before it.
+        // The mod revision of the action key is that of the last v2 write, so reading it just before a write finds the
+        // one before.
         let mut spans = Vec::new();
         let mut end = to;
         loop {

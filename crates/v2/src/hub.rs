@@ -92,7 +92,8 @@ impl WatchHub {
         self.add_searched(tree, &mut HistorySearch::new(watch))
     }
 
-    /// Adds a watcher as [`WatchHub::add`] does, but reads only the revisions that the search has not read.
+    /// Adds a watcher as [`WatchHub::add`] does, but reads only the revisions that the search has not read. A watcher
+    /// whose past changes already end it, such as a long poll with one change, gets no new ones.
     ///
     /// # Errors
     /// Those of [`WatchHub::add`].
@@ -102,7 +103,7 @@ impl WatchHub {
         search: &mut HistorySearch<'_>,
     ) -> Result<WatcherId, Error> {
         if self.by_path.is_empty() {
-            // The cursor does not advance while no watcher takes changes.
+            // The hub's revision is stale, because it does not advance while no watcher takes changes.
             self.revision = tree.revision;
         }
         let watch = search.watch;
@@ -168,8 +169,10 @@ impl WatchHub {
         (!self.by_path.is_empty() && !unread.is_empty()).then_some(unread)
     }
 
-    /// Does the same as [`WatchHub::advance`] with the result of a read of [`WatchHub::unread_revisions`]. It does not read the
-    /// file.
+    /// Does the same as [`WatchHub::advance`], but the caller has done the reading, so that this does not block on the
+    /// file. The range is that from [`WatchHub::unread_revisions`], and `read` has a batch of its first revisions.
+    ///
+    /// Returns true if more revisions remain. Closes all watchers if `read` has failed or contains an import.
     #[doc(hidden)]
     pub fn advance_with(
         &mut self,
@@ -185,7 +188,7 @@ impl WatchHub {
         let distributed = read.and_then(|read| self.distribute(layout, reader, read, end));
         let can_continue = matches!(distributed, Ok(true));
         if !can_continue {
-            // Clients that ask again get the reason: cleared history, new indexes, or the error of the store.
+            // A client that watches again learns the reason: cleared history, new indexes, or the error of the store.
             let open_ids: Vec<WatcherId> = self.by_path.values().flatten().copied().collect();
             for id in &open_ids {
                 self.close(*id);
@@ -243,6 +246,7 @@ impl WatchHub {
                 // This change has no event, so try the next one.
                 Ok(None) => {}
                 Err(Error::Store(error)) if error.would_block() => return Err(event),
+                // Any other error removes the watcher, which ends this loop.
                 Err(_) => self.remove(id),
             }
         }
@@ -263,8 +267,8 @@ impl WatchHub {
         }
     }
 
-    /// Queues the changes of a batch of revisions before `end` for the watchers. Stops and returns false at
-    /// an import, which changes the meaning of indexes.
+    /// Moves the hub's revision past a batch of `revisions`, or up to `end` if the batch is empty, and queues their
+    /// changes for the watchers. Stops and returns false at an import, which changes the meaning of indexes.
     fn distribute(
         &mut self,
         layout: &Layout,
@@ -280,7 +284,8 @@ impl WatchHub {
             for change in changes_of(layout, &revision)? {
                 let mut ids = self.watchers_at_or_above(&change);
                 if change.removes_directory() {
-                    // The search needs no indexes.
+                    // Watchers inside the directory see its removal too. Their nodes are looked up in the tree before
+                    // the removal. That only tests which keys exist, so default indexes do.
                     let revision = change.revision - 1;
                     let indexes = Indexes::default();
                     let before = Tree {
@@ -336,6 +341,7 @@ impl WatchHub {
     }
 
     /// Queues a change for those of the watchers `ids` that started at or before its revision, and marks them as ready.
+    /// A watcher that ends with this change is taken out of `by_path`.
     fn deliver(&mut self, change: &Arc<Change>, ids: Vec<WatcherId>) {
         for id in ids {
             let Some(watcher) = self.watchers.get_mut(&id) else {
@@ -344,6 +350,7 @@ impl WatchHub {
             if change.revision < watcher.start_revision {
                 continue;
             }
+            // A watcher with queued changes is already known to have output.
             if watcher.queue.is_empty() {
                 self.ready.push(id);
             }
@@ -354,7 +361,8 @@ impl WatchHub {
         }
     }
 
-    /// Caches the line of an event, and returns the copy that all watchers share.
+    /// Caches the JSON line of an event, and returns the copy that all watchers share. Evicts the oldest events if the
+    /// cache is full.
     #[doc(hidden)]
     pub fn share(&mut self, UnreadEvent(change): &UnreadEvent, line: Bytes) -> Bytes {
         let key = (change.revision, change.path.clone());

@@ -46,6 +46,7 @@ impl Import {
             layout.all_of("-passwords"),
             all_levels.clone(),
         ];
+        // Builds a first transaction: if `condition` holds, it deletes all v2 data and marks this import as running.
         let start_if = |condition| {
             let mut success = Vec::new();
             for (key, range_end) in &data_ranges {
@@ -58,7 +59,8 @@ impl Import {
                 failure: Vec::new(),
             }
         };
-        // The state of a finished import is a number, and digits come before letters.
+        // Holds while any import runs: its state is then `running` and a token, which sorts after `running`. The state
+        // of a finished import is a number, which sorts before it.
         let is_any_running = txn::compare(
             layout.import.clone(),
             Bytes::new(),
@@ -133,6 +135,7 @@ fn put_node(layout: &Layout, node: &Node) -> Vec<RequestOp> {
     if let Some(expiration_ns) = node.expiration_ns {
         ops.push(txn::put(
             layout.part(Part::Ttl, &node.path),
+            // The dump does not have the TTL that was originally granted.
             format_ttl(expiration_ns, 0),
         ));
     }

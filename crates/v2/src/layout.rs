@@ -223,8 +223,10 @@ impl Indexes {
         i64::try_from(revision).unwrap_or(i64::MAX)
     }
 
-    /// Builds a node without children from the records of its own, its `created` and its `ttl` key. Outdated `created`
-    /// and `ttl` records are ignored.
+    /// Builds a node without children from the records of its own, its `created` and its `ttl` key.
+    ///
+    /// v3 clients change only the node's own key. So a `created` record from before that key's creation, and a `ttl`
+    /// record from before its last change, are outdated and ignored.
     pub(crate) fn node(
         self,
         path: KeyPath,
@@ -241,7 +243,8 @@ impl Indexes {
             Some((created_index, _)) => created_index,
             None => self.index(created_revision),
         };
-        // An update does not change the index of a directory.
+        // An imported node keeps its original modified index until it changes. An update does not change that of a
+        // directory.
         let is_as_created = is_dir || node.mod_revision == created_revision;
         let modified_index = match imported {
             Some((_, modified_index)) if is_as_created => modified_index,

@@ -49,6 +49,7 @@ impl MemoryTree {
     pub fn write(&mut self, now_ns: i64, write: &Write) -> Result<Event, Error> {
         let path = &write.path;
         let action = write.operation.action();
+        // Creations are handled by `create`. All other operations need an existing node, and may have a condition.
         let condition = match &write.operation {
             Operation::CreateInOrder => {
                 let path = path.numbered_child(self.index.saturating_add(1))?;
@@ -111,7 +112,8 @@ impl MemoryTree {
         (node.expiration_ns? <= now_ns).then(|| self.remove(now_ns, Action::Expire, node))
     }
 
-    /// Creates a node at `path` with its missing ancestors. A set may also replace a file.
+    /// Creates a node at `path` with its missing ancestors. A set may also replace a file. A set with `refresh` needs
+    /// an existing file, and keeps its value.
     fn create(&mut self, now_ns: i64, path: KeyPath, write: &Write) -> Result<Event, Error> {
         let action = write.operation.action();
         let is_refresh = action == Action::Set && write.is_refresh;

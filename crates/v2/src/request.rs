@@ -106,7 +106,7 @@ impl KeyRequest {
         let index = form.number("prevIndex", ErrorCode::IndexNotNumber)?;
         let wait_index = form.number("waitIndex", ErrorCode::IndexNotNumber)?;
         let is_recursive = form.switch("recursive")?;
-        // Listings are always sorted.
+        // Listings are always sorted, so this parameter is only validated.
         form.switch("sorted")?;
         let is_wait = form.switch("wait")?;
         let is_dir = form.switch("dir")?;
@@ -142,6 +142,7 @@ impl KeyRequest {
                 ttl_s,
                 is_refresh,
             }),
+            // As in etcd, `quorum=true` takes precedence over `wait=true`.
             None if is_wait && !is_quorum => Call::Watch(Watch {
                 path,
                 is_recursive,
@@ -175,7 +176,8 @@ fn parse_refresh(form: &Form<'_>, ttl_s: Option<u64>) -> Result<bool, Error> {
 }
 
 impl Operation {
-    /// Returns the operation for a method with `prevExist`, a condition and `recursive`. Returns `None` for a read.
+    /// Returns the operation for an HTTP method and its parameters; `must_exist` is `prevExist`. Returns `None` for a
+    /// read.
     ///
     /// Source: etcd v3.4.16 etcdserver/apply_v2.go `Put`, `Delete`.
     pub fn select(

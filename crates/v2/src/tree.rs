@@ -96,7 +96,8 @@ impl<'a> Tree<'a> {
         Error::key_at(self.index(), code, cause)
     }
 
-    /// Reads a key of the v3 store at this tree's revision.
+    /// Reads a key of the v3 store at this tree's revision. Fails if the key is not found and that revision is
+    /// compacted, since the compaction may have removed it.
     pub(crate) fn record(&self, key: &[u8]) -> Result<Option<KeyValue>, Error> {
         match self.reader.value_before(key, self.revision + 1)? {
             Some(record) => decode(&record).map(Some),
@@ -113,6 +114,7 @@ impl<'a> Tree<'a> {
         let state = self
             .reader
             .key_state(&key, Revision::new(self.revision + 1, 0));
+        // Checked after the lookup, so that a concurrent compaction is noticed too.
         if self.revision < self.reader.compact_revision() {
             return Err(StoreError::Compacted.into());
         }
@@ -199,7 +201,8 @@ impl<'a> Tree<'a> {
     }
 
     /// Returns the children of a directory, with their descendants whose paths have up to `depth_max` names. Hidden nodes are
-    /// left out.
+    /// left out. Keys are ordered by depth, so each level is read separately; all of them together must fit into
+    /// `limit`.
     fn list(
         &self,
         dir: &KeyPath,
@@ -216,7 +219,8 @@ impl<'a> Tree<'a> {
                 break;
             }
         }
-        // From the deepest level upwards, each node moves into its parent directory.
+        // From the deepest level upwards, each node moves into its parent directory. A node without one, which only a
+        // v3 client can create, is dropped.
         let mut children = levels.pop().unwrap_or_default();
         while let Some(mut parents) = levels.pop() {
             for child in children {

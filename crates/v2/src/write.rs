@@ -74,6 +74,7 @@ impl Plan {
             created_index: index,
             ..self.node
         };
+        // Complete the planned node with the parts that depend on the previous one.
         match &prev_node {
             Some(prev) if self.action.is_removal() => node = prev.removed_at(index),
             Some(prev) => {
@@ -96,8 +97,8 @@ impl Plan {
         }))
     }
 
-    /// Builds the node as it was before the write, from the first three results of the transaction; `None` if it is
-    /// new.
+    /// Builds the node as it was before the write; `None` if it is new. The first three results of the transaction have
+    /// the previous records of its own, its `created` and its `ttl` key.
     fn prev_node(&self, responses: &[OpResult]) -> Result<Option<Node>, Error> {
         let record = |at: usize| -> Result<Option<KeyValue>, Error> {
             let record = match responses.get(at) {
@@ -143,6 +144,8 @@ impl Tree<'_> {
         write: &Write,
         number_min: u64,
     ) -> Result<(TxnRequest, Plan), Error> {
+        // A creation in order only adds a child to the root. A compare-and-delete fails later with "not a file", as in
+        // etcd.
         let may_be_root = matches!(
             write.operation,
             Operation::CreateInOrder | Operation::CompareAndDelete(_)
@@ -177,8 +180,9 @@ impl Tree<'_> {
         Ok(self.complete(draft))
     }
 
-    /// Returns the transaction that removes a node whose time is over, and its plan. If only a `ttl` key without effect is left,
-    /// the transaction removes that, and there is no plan. Returns `None` if there is nothing to do.
+    /// Returns the transaction that removes a node whose time is over, and its plan. If the node is gone or has lost
+    /// its TTL, as after a write of a v3 client, the transaction removes only the leftover `ttl` key, and there is no
+    /// plan. Returns `None` if there is no `ttl` key, or the node has not expired yet.
     ///
     /// # Errors
     /// The store fails.
@@ -215,7 +219,8 @@ impl Tree<'_> {
         }
     }
 
-    /// Begins the transaction and the plan for an action on `path`, with no operations yet.
+    /// Begins the transaction and the plan for an action on `path`. It has no operations yet, and one comparison, which
+    /// fails it if an import has begun meanwhile.
     fn draft(&self, time_ns: i64, action: Action, path: &KeyPath) -> Draft {
         let mut compares = Vec::with_capacity(4);
         compares.push(self.same_indexes());
@@ -244,7 +249,8 @@ impl Tree<'_> {
         txn::modified_at(self.layout.import.clone(), self.indexes.import_revision)
     }
 
-    /// Adds the puts that record the action and, for a node with a TTL, the time. Returns the transaction and its plan.
+    /// Adds the puts that watches need to rebuild the event: the action and, for a node with a TTL, the time from which
+    /// the TTL counts. A refresh records no time, since no watch sees it. Returns the transaction and its plan.
     fn complete(&self, mut draft: Draft) -> (TxnRequest, Plan) {
         let plan = draft.plan;
         let action = if plan.is_refresh {
@@ -266,8 +272,9 @@ impl Tree<'_> {
         (request, plan)
     }
 
-    /// Chooses the number, at least `number_min`, of a node that is created in order, and appends it to the draft's
-    /// path.
+    /// Chooses the number of a node that is created in order, and appends it to the draft's path. The number is at
+    /// least `number_min`, and above both the tree's index and the last name given, which the draft also updates. Names
+    /// that exist already are skipped.
     ///
     /// Differs from etcd: a transaction cannot know its own revision, so concurrent writes make the name differ from the index.
     /// The names in a directory still grow in the order of the writes, also if earlier ones were deleted.
@@ -308,7 +315,8 @@ impl Tree<'_> {
     }
 
     /// Adds the comparisons and operations of a set or a creation to the draft, including those for missing ancestors. Fails if
-    /// an ancestor is a file, if a directory is in the way, or if a creation finds any node there.
+    /// an ancestor is a file, if a directory is in the way, if a creation finds any node there, or if a refresh finds
+    /// none.
     fn create(&self, draft: &mut Draft, write: &Write) -> Result<(), Error> {
         let layout = self.layout;
         let path = draft.plan.node.path.clone();
@@ -352,6 +360,7 @@ impl Tree<'_> {
             }
         }
         self.set_content(draft, write, write.is_dir);
+        // The ancestors come only now, because the first three operations must return the node's previous records.
         draft.ops.extend(new_ancestors);
         if write.is_dir {
             draft.ops.push(txn::put(dir_key, ""));
@@ -382,7 +391,7 @@ impl Tree<'_> {
         Ok(ops)
     }
 
-    /// Sets the content of the planned node, and adds the operation for its `ttl` key.
+    /// Sets the content of the planned node, and adds the operation that replaces or deletes its `ttl` key.
     fn set_content(&self, draft: &mut Draft, write: &Write, is_dir: bool) {
         let node = &mut draft.plan.node;
         node.is_dir = is_dir;
@@ -429,7 +438,8 @@ impl Tree<'_> {
         Ok(node)
     }
 
-    /// Plans the update of an existing node, or a compare-and-swap if there is a condition.
+    /// Plans the update of an existing node, or a compare-and-swap if there is a condition. A refresh keeps the value.
+    /// A directory can only get another TTL.
     fn update(
         &self,
         draft: &mut Draft,
@@ -446,6 +456,7 @@ impl Tree<'_> {
         let value = (!write.is_refresh).then(|| write.value.clone());
         draft.ops.extend([
             txn::replace(self.layout.node(&node.path, node.is_dir), value),
+            // The `created` key does not change. It is read because the event needs it for the previous node.
             txn::get(self.layout.part(Part::Created, &node.path)),
         ]);
         self.set_content(draft, write, node.is_dir);
@@ -466,7 +477,8 @@ impl Tree<'_> {
         if !node.is_dir {
             return Ok(());
         }
-        // A file that a v3 client has written, and that the directory has hidden, must not appear in its place.
+        // A v3 client may have written a file of the same path, which the directory hides. Delete it too, or it would
+        // appear.
         draft
             .ops
             .push(txn::delete_range(layout.node(path, false), Bytes::new()));
@@ -490,7 +502,8 @@ impl Tree<'_> {
                 has_nodes = self.has_level(path, depth)?;
             }
         }
-        // The first level that is not deleted must stay empty. Each node has its ancestors, so nothing is below it then.
+        // Require the first level that is not deleted to stay empty. Each node has its ancestors, so nothing is below
+        // it then. If a v3 client has put parentless nodes there, the comparison could never hold, and is left out.
         if depth <= DEPTH_MAX && !self.has_level(path, depth)? {
             draft
                 .compares

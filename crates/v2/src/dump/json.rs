@@ -90,7 +90,8 @@ struct NodeJson {
 impl Item for NodeJson {
     type All = Nodes;
 
-    /// Adds the node and all its descendants. The root itself is not stored.
+    /// Checks the node, and adds it and all its descendants to `all`. The root itself is not stored. Fails for a
+    /// duplicate key.
     fn add_to(self, all: &mut Nodes) -> Result<(), String> {
         let key = exact_bytes(
             "key",

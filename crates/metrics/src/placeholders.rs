@@ -5,7 +5,8 @@ use crate::families::FAMILIES;
 use crate::family::Origin;
 use crate::{HistogramSnapshot, MetricKind, TextEncoder};
 
-/// Writes all placeholders: zeros, and histograms and summaries without observations.
+/// Writes the placeholders, the metrics of etcd that have nothing to count here: zeros, and histograms and summaries
+/// without observations.
 pub fn write_placeholders(text: &mut TextEncoder) {
     for family in FAMILIES {
         if !matches!(family.origin, Origin::Placeholder(_)) {

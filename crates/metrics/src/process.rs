@@ -98,8 +98,10 @@ fn write_go(out: &mut TextEncoder) {
     let status = Status::read();
     if let Some(threads) = status.number("Threads") {
         out.etcd_metric("go_threads").sample(&[], threads);
+        // `add` sums up the amounts of all sources. The connection threads add their tasks.
         out.add("go_goroutines", threads);
     }
+    // Resident anonymous memory stands for the heap in use, and private writable mappings for the whole heap.
     let (Some(used), Some(data), Some(stack)) = (
         status.bytes("RssAnon"),
         status.bytes("VmData"),

@@ -45,7 +45,7 @@ pub fn reference_page() -> String {
     page + &placeholders()
 }
 
-/// Returns the heading for one of etcd's metrics.
+/// Returns the heading for one of etcd's metrics: that with the longest prefix in `SECTIONS` that matches its name.
 fn section(name: &str) -> Option<&'static str> {
     let all = SECTIONS.iter();
     all.flat_map(|(title, beginnings)| beginnings.iter().map(|beginning| (*title, *beginning)))

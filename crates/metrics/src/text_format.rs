@@ -215,7 +215,9 @@ impl TextEncoder {
     }
 }
 
-/// Writes one metric from the `parts` that its sources have written. Writes nothing if it has no samples.
+/// Writes one metric from the `parts` that its sources have written: their totals and histograms are summed, and their
+/// other samples are concatenated. A placeholder counts only if there is no other part. Writes nothing if there are no
+/// samples.
 fn write_metric(out: &mut String, parts: &[Metric]) {
     let has_only_placeholders = parts.iter().all(|part| part.is_placeholder);
     let shown: Vec<&Metric> = parts
@@ -266,7 +268,8 @@ fn write_line(out: &mut String, name: &str, labels: &str, value: f64) {
     let _ = writeln!(out, "{name}{open}{labels}{close} {}", format_number(value));
 }
 
-/// Sums histograms with the same labels. Each sum stands at the place of its first histogram.
+/// Sums the histograms that have the same labels. Returns each sum with its labels as text, in the order of first
+/// appearance.
 fn sum_histograms(families: &[&Metric]) -> Vec<(String, HistogramSnapshot)> {
     let mut merged: Vec<(String, HistogramSnapshot)> = Vec::new();
     for (labels, histogram) in families.iter().flat_map(|family| &family.histograms) {

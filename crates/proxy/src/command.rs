@@ -71,7 +71,8 @@ impl Command {
         }
     }
 
-    /// Serves until the process ends. Calls `on_ready` when clients can connect.
+    /// Logs the command line, without credentials, and serves until the process ends. Calls `on_ready` when clients can
+    /// connect.
     ///
     /// # Errors
     /// If a certificate, an address or DNS cannot be used, or if the system cannot start a thread.

@@ -11,7 +11,8 @@ use tokio::runtime::{Builder, Runtime};
 /// File descriptors that are not for the connections of clients.
 const RESERVED_DESCRIPTORS: usize = 256;
 
-/// Raises the limit of open files to its maximum, and returns the number that connections may use.
+/// Raises the limit of open files to its maximum, and returns the number that connections may use: all but
+/// `RESERVED_DESCRIPTORS`, and at least a quarter.
 pub(crate) fn raise_descriptor_limit() -> usize {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;

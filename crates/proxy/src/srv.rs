@@ -53,8 +53,9 @@ impl EndpointOptions {
         }
     }
 
-    /// Returns the accepted endpoints from DNS, or else those of `--endpoints`; at least one. `authority` is a CA file:
-    /// if given, a discovered endpoint must show a certificate issued by it.
+    /// Returns the accepted endpoints from DNS, or else those of `--endpoints`; at least one. Unless
+    /// `--insecure-discovery` is set, a discovered endpoint must use TLS and, if the CA file `authority` is given, show
+    /// a certificate issued by it.
     pub(crate) async fn resolve(
         &self,
         resolver: &Resolver,

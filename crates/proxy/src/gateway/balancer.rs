@@ -27,8 +27,8 @@ impl Balancer {
         }
     }
 
-    /// Chooses an endpoint by priority and weight, and returns its index. Skips the indexes in `tried`; `None` if none
-    /// is left.
+    /// Chooses an endpoint by priority and weight, and returns its index. Endpoints without a weight take turns. Skips
+    /// the indexes in `tried`; `None` if none is left.
     ///
     /// Differs from etcd: inactive endpoints are tried last. etcd closes all connections until its next check.
     pub(super) fn pick(&mut self, tried: &[usize]) -> Option<usize> {

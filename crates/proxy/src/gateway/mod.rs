@@ -59,6 +59,7 @@ pub(crate) struct Options {
 }
 
 impl Options {
+    /// Reads the options from the flags. A retry delay of zero means `RETRY_DELAY_DEFAULT`.
     pub(crate) fn new(flags: &Flags) -> Result<Self, String> {
         let retry_delay = Some(flags.duration("retry-delay")?).filter(|delay| !delay.is_zero());
         Ok(Self {
@@ -112,7 +113,8 @@ pub(crate) fn run(
     })
 }
 
-/// Rejects an endpoint without a valid port, and one that resolves to the gateway's own `listen_address`.
+/// Rejects an endpoint without a valid port, and one that resolves to the gateway's own `listen_address`, which would
+/// make the gateway connect to itself. An endpoint whose name does not resolve is accepted.
 async fn check_endpoint(address: &str, listen_address: SocketAddr) -> Result<(), String> {
     let port = split_host_port(address).and_then(|(_, port)| port.parse::<u16>().ok());
     let port = port.ok_or_else(|| format!("error parsing endpoint {address:?}"))?;
@@ -123,7 +125,7 @@ async fn check_endpoint(address: &str, listen_address: SocketAddr) -> Result<(),
     let Ok(resolved) = lookup_host(address).await else {
         return Ok(());
     };
-    // Only an address of this machine can be bound.
+    // Binding succeeds only for an address of this machine.
     let is_local = |ip| std::net::UdpSocket::bind((ip, 0)).is_ok();
     let listens_everywhere = listen_address.ip().is_unspecified();
     for target in resolved {
@@ -201,7 +203,8 @@ impl Gateway {
         }
     }
 
-    /// Connects to the endpoint with the index `at`, and marks it as active on success.
+    /// Connects to the endpoint with the index `at`, enables TCP keepalive, and marks the endpoint as active on
+    /// success.
     async fn dial(&self, at: usize) -> io::Result<TcpStream> {
         let address = self.addresses[at].as_str();
         let socket = self.dialer.dial(address, DIAL_TIMEOUT).await?;

@@ -97,8 +97,9 @@ impl Cache {
         })
     }
 
-    /// Stores the response to the read of `range` at `revision` that began with `miss`, unless it may be outdated
-    /// already or the cache is full.
+    /// Stores the response to the read of `range` at `revision` that began with `miss`, and replaces any earlier one.
+    /// Stores nothing if the cache is full, or if the response may be outdated already: the cache was cleared during
+    /// the read, or a write through this proxy has a higher revision.
     pub(super) fn insert(
         &mut self,
         miss: Miss,

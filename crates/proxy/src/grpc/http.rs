@@ -25,7 +25,8 @@ const METRICS_TIMEOUT: Duration = Duration::from_secs(5);
 const TEXT: &str = "text/plain; charset=utf-8";
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// Handles an HTTP request for health or metrics.
+/// Handles an HTTP request for health or metrics. `/health` checks a read, and `/proxy/health` also a watch. `/metrics`
+/// has the metrics of a member, and `/proxy/metrics` those of the proxy.
 pub(super) async fn respond(proxy: Proxy, request: HttpRequest) -> HttpResponse {
     match &*request.path {
         "/health" | "/proxy/health" if &*request.method != "GET" => {

@@ -42,8 +42,9 @@ pub(super) async fn write(
         _ => Request::RequestTxn(decode(body)?),
     };
     let guarded = guard(prefix, request);
+    // There is a comparison for each written range, so a request without one only reads.
     if guarded.compare.is_empty() {
-        // A transaction that only reads needs no entry in the log.
+        // Send it without the guard, so that it needs no entry in the log.
         let body = proxy.prepare(method, body.clone())?;
         return proxy.forward(method, call, body).await;
     }
@@ -53,6 +54,8 @@ pub(super) async fn write(
         if response.succeeded {
             return inner_response(response);
         }
+        // The failure branch has returned the leasing keys in the way. Ask their owners to release them, unless already
+        // asked.
         for operation in response.responses {
             let Some(Response::ResponseRange(range)) = operation.response else {
                 continue;
@@ -143,7 +146,8 @@ fn operation(request: Request) -> pb::RequestOp {
     pb::RequestOp { request }
 }
 
-/// Returns the response to the request inside a transaction of [`guard`], with the header of that transaction.
+/// Unwraps the response to a successful transaction from [`guard`]: returns the response to the client's own request,
+/// with the header of that transaction.
 fn inner_response(mut txn: pb::TxnResponse) -> Result<Bytes, Status> {
     let header = txn.header;
     match txn.responses.pop().and_then(|operation| operation.response) {

@@ -22,8 +22,8 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause before a failed registration is repeated.
 const REGISTER_PAUSE: Duration = Duration::from_secs(1);
 
-/// Builds the response to `MemberList`: the registered proxies, or else only this one. So clients that follow the
-/// member list keep using the proxies.
+/// Builds the response to `MemberList`, which names proxies instead of members, so that clients that follow the member
+/// list keep using the proxies. Lists the registered proxies, or only this one at `own_url` if none can be read.
 pub(super) async fn list(proxy: &Proxy, own_url: &str) -> pb::MemberListResponse {
     let mut header = pb::ResponseHeader::default();
     let mut members = Vec::new();
@@ -97,13 +97,14 @@ async fn put_registration(
         lease: lease.id,
         ..Default::default()
     };
+    // The put takes the path of a client's call, so that it gets the namespace.
     proxy
         .respond(Method::KvPut, &Call::default(), encode(&put))
         .await?;
     Ok(lease)
 }
 
-/// Renews a lease until that fails.
+/// Renews a lease after each third of its TTL, on a new stream each time, until that fails or the lease has expired.
 async fn keep_alive(proxy: &Proxy, lease: &pb::LeaseGrantResponse) -> Result<Infallible, Status> {
     let request = encode(&pb::LeaseKeepAliveRequest { id: lease.id });
     let metadata = Metadata::default();
@@ -183,6 +184,7 @@ pub(super) async fn sync_endpoints(proxy: Proxy, interval: Duration, logger: Log
                 continue;
             }
         };
+        // A member has no name until it has started.
         let voters = members
             .into_iter()
             .filter(|member| !member.name.is_empty() && !member.is_learner);

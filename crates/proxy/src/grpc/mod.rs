@@ -97,6 +97,8 @@ pub(crate) fn run(
     }
     let shared = Arc::new(Shared::new(options));
     let (server, registry) = api_server(&shared, listeners);
+    // Threads begin with consecutive endpoints from a random one on, which spreads them and other proxies over the
+    // members.
     let first_endpoint = process::random().index(shared.options.client.endpoints.len());
     let (report_end, ended) = mpsc::sync_channel(THREADS_MAX);
     for worker in server.workers {
@@ -151,7 +153,8 @@ fn api_server(
     (server, registry)
 }
 
-/// Binds the listener for clients, and the one for metrics if it is configured.
+/// Binds the listener for clients, and the one for metrics if it is configured. Returns each with the protocols that it
+/// serves. An `https` metrics URL uses the certificate of the client listener.
 fn listen(options: &Options) -> Result<Vec<(Listener, Traffic)>, String> {
     let tls = tls::for_clients(options)?;
     let mut clients = process::listen(process::listen_address(&options.listen_address)?)?;

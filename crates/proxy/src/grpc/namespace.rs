@@ -156,8 +156,8 @@ impl Namespace {
         }
     }
 
-    /// Adds the prefix to a key range of a transaction, also if the key is empty, as etcd does. A member does not check
-    /// every key of a transaction.
+    /// Adds the prefix to a key range of a transaction, also if the key is empty, as etcd does. A member does not
+    /// reject every empty key in a transaction, and such a range would otherwise begin outside the namespace.
     fn add_to_txn(&self, key: &mut Bytes, end: &mut Bytes) {
         *key = self.join(key);
         *end = self.range_end(end);
@@ -169,6 +169,7 @@ impl Namespace {
         }
     }
 
+    /// Removes the prefix from all keys in the response to a transaction, also in nested transactions.
     fn strip_txn(&self, txn: &mut pb::TxnResponse) {
         for operation in &mut txn.responses {
             match &mut operation.response {

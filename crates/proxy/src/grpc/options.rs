@@ -84,6 +84,7 @@ pub(crate) struct Options {
 }
 
 impl Options {
+    /// Reads and checks the options from the flags.
     pub(crate) fn new(flags: &Flags) -> Result<Self, String> {
         let client = client_settings(flags)?;
         let mut security = Security::default();
@@ -186,7 +187,8 @@ fn server_tls(flags: &Flags) -> Result<TlsOptions, String> {
     }
 }
 
-/// Returns the key prefix and the TTL in seconds with which the proxy registers itself; `None` if it does not.
+/// Returns the key prefix and the TTL in seconds with which the proxy registers itself; `None` if it does not. Fails
+/// unless the prefix, a positive TTL and the advertised URL are given together.
 fn resolver(flags: &Flags) -> Result<Option<(String, i64)>, String> {
     let ttl = flags.number::<i64>("resolver-ttl")?;
     let Some(prefix) = flags.optional("resolver-prefix") else {

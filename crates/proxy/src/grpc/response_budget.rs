@@ -69,7 +69,8 @@ impl Default for ProcessBudget {
 }
 
 impl ConnectionBudgets {
-    /// Returns an empty reservation for a call on the connection with this number.
+    /// Returns an empty reservation for a call on the connection with this number. Creates the connection's budget if
+    /// no call or response holds it, and occasionally forgets the budgets that are no longer held.
     pub(super) fn reservation(&self, process: &ProcessBudget, connection: u64) -> Reservation {
         let mut budgets = self.0.borrow_mut();
         let known = budgets.get(&connection).and_then(Weak::upgrade);
@@ -97,13 +98,14 @@ const SWEEP_INTERVAL: usize = 1024;
 impl Reservation {
     /// Returns a channel for the call, which reads a large response only after this reservation has room for it.
     pub(super) fn gate(&self, channel: &RawChannel) -> RawChannel {
-        // An earlier attempt of the call may have room, for which this one must not wait.
+        // Release the room of an earlier attempt of the call, or this attempt could wait for it forever.
         *self.room.lock() = None;
         let reservation = self.clone();
         channel.with_gate(move |len| (len > SMALL_BYTES_MAX).then(|| reservation.clone().wait(len)))
     }
 
-    /// Waits until a response of `len` bytes may be read, with or without room.
+    /// Waits for room for a response of `len` bytes. A response of up to `WHOLE_BYTES_MAX` is read without room after
+    /// `WHOLE_WAIT_MAX`, because the member starts no other call on the shared connection while it holds that response.
     async fn wait(self, len: usize) {
         if len > WHOLE_BYTES_MAX {
             return self.fill(len).await;
@@ -119,7 +121,8 @@ impl Reservation {
         }
     }
 
-    /// Waits for room for a response of `len` bytes.
+    /// Waits for room for a response of `len` bytes in the budgets of the connection and of the process, and stores it
+    /// in `room`. The share of the process is released after `counted_time_max` at the latest.
     async fn fill(self, len: usize) {
         let mib = u32::try_from(len.div_ceil(1 << 20)).unwrap_or(u32::MAX);
         let acquire = async |budget: Arc<Semaphore>, mib_max: u32| {
@@ -130,7 +133,7 @@ impl Reservation {
         let permit = acquire(self.process.mib, PROCESS_MIB).await;
         let (_process, dropped) = oneshot::channel();
         tokio::spawn(async move {
-            // Either end releases the permit.
+            // The permit is released when the room is dropped or the time is over, whichever comes first.
             let _ = timeout(self.process.counted_time_max, dropped).await;
             drop(permit);
         });

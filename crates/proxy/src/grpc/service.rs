@@ -41,6 +41,8 @@ impl Service for Proxy {
         self.stream_call(method, Call::resume(metadata), inbound, outbound)
     }
 
+    /// Answers a unary call, and logs it if that is enabled. Rejects calls of Quorate's own services, which are not
+    /// forwarded.
     fn unary_call(&self, method: Method, call: Call, body: Bytes) -> UnaryResponse {
         if call.insight.is_some() {
             return UnaryResponse::Now(Err(Status::new(
@@ -57,6 +59,8 @@ impl Service for Proxy {
         })
     }
 
+    /// Serves a watch stream from the proxy's hub, and forwards any other stream to a member. Logs the call if that is
+    /// enabled.
     fn stream_call(
         &self,
         method: Method,
@@ -94,7 +98,8 @@ impl Service for Proxy {
 
 impl Proxy {
     /// Answers a unary call of a client with an encoded response. Forwards it to a member, except for a cached read
-    /// and, if the proxy has an advertised URL, `MemberList`.
+    /// and, if the proxy has an advertised URL, `MemberList`. A call that may change keys also invalidates the cache,
+    /// and with a leasing prefix first waits until no leasing client caches its keys.
     pub(super) async fn respond(
         &self,
         method: Method,
@@ -114,6 +119,7 @@ impl Proxy {
                 Ok(encode(&Box::pin(members::list(self, url)).await))
             }
             (Method::KvRange, _) => self.range(call, self.prepare(method, body)?).await,
+            // A lease grant changes no key, so the cache stays valid.
             _ if is_read(method) || method == Method::LeaseGrant => {
                 self.forward(method, call, self.prepare(method, body)?)
                     .await
@@ -144,7 +150,8 @@ impl Proxy {
         }
     }
 
-    /// Sends a prepared unary request to a member, and removes the namespace from the response.
+    /// Sends a prepared unary request to a member, and removes the namespace from the response. A large response keeps
+    /// its reserved memory until it is dropped.
     pub(super) async fn forward(
         &self,
         method: Method,
@@ -192,6 +199,7 @@ impl Proxy {
         call: &Call,
         body: Bytes,
     ) -> Result<Bytes, Status> {
+        // Dropping this guard invalidates the cache, also after an error or a cancellation.
         let mut invalidation = Invalidation {
             shared: &self.shared,
             written: written_ranges(method, &body)?,
@@ -202,7 +210,8 @@ impl Proxy {
         Ok(response)
     }
 
-    /// Forwards a streaming call. Each side is read only as fast as the other one takes the messages.
+    /// Forwards a streaming call, with the namespace added to its first request and removed from its responses. Each
+    /// side is read only as fast as the other one takes the messages.
     async fn forward_stream(
         &self,
         method: Method,
@@ -226,6 +235,7 @@ impl Proxy {
                 while let Some(request) = inbound.next().await? {
                     self.upstream.check_size(&request)?;
                     if sender.send(request).await.is_err() {
+                        // The member's side has ended. `receive` reports its status.
                         break;
                     }
                 }

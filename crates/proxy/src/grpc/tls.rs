@@ -38,7 +38,8 @@ pub(super) fn for_members(security: &Security) -> Result<Option<Tls>, String> {
     Ok(tls)
 }
 
-/// Returns the settings for the connections of clients, or `None` without TLS. Creates a self-signed certificate if needed.
+/// Returns the TLS settings for the connections of clients, or `None` without TLS. With `--auto-tls` and no configured
+/// certificate or CA, uses a self-signed certificate for the listen host.
 pub(super) fn for_clients(options: &Options) -> Result<Option<TlsOptions>, String> {
     let mut tls = options.server_tls.clone();
     if tls.is_empty() && tls.trusted_ca_file.is_none() {
@@ -56,7 +57,8 @@ pub(super) fn for_clients(options: &Options) -> Result<Option<TlsOptions>, Strin
     Ok(Some(tls))
 }
 
-/// Creates an acceptor, and starts the thread for its handshakes.
+/// Creates a TLS acceptor that offers the protocols `alpn`, and starts a thread for its handshakes. `name` names the
+/// listener.
 pub(super) fn acceptor(
     options: &TlsOptions,
     name: &'static str,

@@ -161,8 +161,9 @@ impl Upstream {
         &self.shared.options.client
     }
 
-    /// Runs `attempt` on the current connection, and repeats it a few times if it was not executed. If `is_repeatable`,
-    /// it is also repeated after the status `Unavailable`.
+    /// Runs `attempt` on the current connection, up to `ATTEMPTS_MAX` times. Repeats it if it certainly was not
+    /// executed: it was not sent, or a learner or a lagging member has refused it. If `is_repeatable`, also repeats it
+    /// after the status `Unavailable`. `handle_error` selects another member in between.
     async fn retry<T>(
         self: &Rc<Self>,
         is_repeatable: bool,
@@ -242,7 +243,8 @@ impl Upstream {
         }
     }
 
-    /// Dials the endpoints in turn until one responds, and starts its health check. Only one task dials at a time.
+    /// Dials the endpoints in turn until one responds, and starts its health check. Only one task dials at a time; the
+    /// others then use its connection. Also drops the connections to endpoints that are no longer listed.
     async fn dial(self: &Rc<Self>) -> Rc<Connection> {
         let mut unreachable = self.unreachable.lock().await;
         loop {
@@ -250,7 +252,8 @@ impl Upstream {
                 return connection;
             }
             let endpoint = self.with_endpoint(String::clone);
-            // If the caller gives up during the attempt, the next one tries another endpoint.
+            // Advance the cursor now and restore it on success. If the caller gives up during the attempt, the next one
+            // then tries another endpoint.
             let cursor = self.cursor.get();
             self.cursor.set(cursor.wrapping_add(1));
             match RawChannel::open(&endpoint, self.settings()).await {
@@ -270,6 +273,8 @@ impl Upstream {
                     return connection;
                 }
                 Err(error) => {
+                    // After a first failure, the next endpoint is tried at once. Repeated failures pause, and are not
+                    // logged.
                     let is_first_failure = unreachable.insert(endpoint.clone());
                     if is_first_failure {
                         tracing::warn!(endpoint, %error, "failed to connect to endpoint");
@@ -282,7 +287,8 @@ impl Upstream {
     }
 
     /// Sends health checks at intervals until the connection is dropped, and fails its calls if one gets no response in
-    /// time. Skips the checks while this member is the only endpoint.
+    /// time. Any status counts as a response. Skips the checks while this member is the only endpoint, since there is
+    /// no other to switch to.
     async fn check_health(self: Rc<Self>, connection: Weak<Connection>) {
         loop {
             sleep(HEALTH_INTERVAL).await;
@@ -336,7 +342,7 @@ impl Responses {
     }
 }
 
-/// Sends a unary call once.
+/// Sends a unary call once, with `fields` as its metadata. Fails unless the member sends exactly one response.
 async fn unary(
     channel: &RawChannel,
     method: Method,
@@ -418,7 +424,8 @@ struct Permit {
 }
 
 impl Permit {
-    /// Adds `amount` to `used` until the permit is dropped. Returns `None` if `used` has already reached `max`.
+    /// Adds `amount` to `used` until the permit is dropped. Returns `None` if `used` has already reached `max`; the
+    /// last permit may exceed it.
     fn take(used: &Rc<Cell<usize>>, amount: usize, max: usize) -> Option<Self> {
         (used.get() < max).then(|| {
             used.set(used.get() + amount);

@@ -17,7 +17,8 @@ const TOTAL_BYTES_MAX: usize = 128 << 20;
 /// Largest number of watchers of all clients.
 const WATCHERS_MAX: usize = 1_000_000;
 
-/// Number of a stream, a watcher or a feed. None is used twice.
+/// Number of a client's stream, of one of its watchers, or of a feed: a watch on a member that several watchers can
+/// share. None is used twice.
 pub(super) type Id = u64;
 
 /// Properties that watchers must have in common to share a feed.
@@ -280,8 +281,8 @@ impl Hub {
         self.queues.total_bytes.clone()
     }
 
-    /// Resets a feed for a new watch call to a member. Returns the oldest revision that its watchers need, or `None` if
-    /// the feed has ended.
+    /// Resets a feed for a new watch call to a member, on which unanswered progress requests must be repeated. Returns
+    /// the oldest revision that its watchers need (0 for the member's next one), or `None` if the feed has ended.
     pub(super) fn restart(&mut self, id: Id) -> Option<i64> {
         let feed = self.feeds.get_mut(&id)?;
         feed.created_revision = None;
@@ -290,8 +291,9 @@ impl Hub {
         Some(feed.next)
     }
 
-    /// Handles the member's response to the watch creation of the feed `id`: queues it for new watchers, or ends all
-    /// watchers if it is a rejection.
+    /// Handles the member's response to the watch creation of the feed `id`: queues it for new watchers, and merges the
+    /// feed into another if it can. A rejection ends all watchers: a new one gets the rejection, and one that was being
+    /// resumed fails its stream as unavailable, so that the client watches again.
     pub(super) fn handle_created(&mut self, id: Id, response: &WatchResponse) {
         let Some(feed) = self.feeds.get_mut(&id) else {
             return;
@@ -313,6 +315,7 @@ impl Hub {
         }
         feed.created_revision = Some(revision);
         feed.member_revision = revision;
+        // A watch without a start revision begins after the member's current revision.
         if feed.next == 0 {
             feed.next = revision.saturating_add(1);
         }
@@ -350,7 +353,9 @@ impl Hub {
         true
     }
 
-    /// Queues a batch of events for the watchers of the feed `id`. Watchers whose queue is full leave the feed.
+    /// Queues a batch of events for the watchers of the feed `id` that lack it, and merges the feed into another if it
+    /// can. A watcher whose queue is full leaves the feed with `Item::Detached`, and gets a new feed when its stream
+    /// reads that.
     pub(super) fn handle_events(&mut self, id: Id, batch: &Arc<Batch>) {
         let Some(feed) = self.feeds.get_mut(&id) else {
             return;
@@ -391,9 +396,10 @@ impl Hub {
         })
     }
 
-    /// Handles the member's report that it has sent all events up to the header's revision: advances the feed, and
-    /// notifies watchers whose queue has room. `is_requested` is true for the response to a progress request, which
-    /// goes only to the watchers that asked, and false for a periodic notification.
+    /// Handles the member's report that it has sent all events up to the header's revision: advances the feed, notifies
+    /// watchers whose queue has room, and merges the feed into another if it can. `is_requested` is true for the
+    /// response to a progress request, which goes only to the watchers that asked, and false for a periodic
+    /// notification.
     pub(super) fn handle_progress(&mut self, id: Id, header: ResponseHeader, is_requested: bool) {
         let Some(feed) = self.feeds.get_mut(&id) else {
             return;
@@ -451,6 +457,7 @@ impl Hub {
         }
     }
 
+    /// Removes a feed, also as the primary of its selector, and wakes its task so that it ends.
     fn remove_feed(&mut self, id: Id) -> Option<Feed> {
         let feed = self.feeds.remove(&id)?;
         if self.primaries.get(&feed.selector) == Some(&id) {
@@ -460,15 +467,16 @@ impl Hub {
         Some(feed)
     }
 
-    /// Moves the watchers of a caught-up feed to the primary feed with the same selector, if they miss no event there.
-    /// Without a caught-up primary, this feed becomes it, unless it waits for a future revision.
+    /// Coalesces watches: moves the watchers of a caught-up feed to the primary feed with the same selector, unless
+    /// that is ahead, so that they would miss events. If there is no caught-up primary, this feed becomes the primary,
+    /// unless it waits for a future revision.
     fn merge(&mut self, id: Id) {
         let Some(feed) = self.feeds.get(&id).filter(|feed| feed.is_synced()) else {
             return;
         };
         let primary_id = self.primaries.get(&feed.selector).copied();
         let Some(primary_id) = primary_id.filter(|primary| self.feeds[primary].is_synced()) else {
-            // No other feed could merge into one that waits for a future revision.
+            // A feed that waits for a future revision is ahead of the member, so no current feed could merge into it.
             let waits_for_future = feed.next - 1 > feed.member_revision;
             if !waits_for_future {
                 self.primaries.insert(feed.selector.clone(), id);

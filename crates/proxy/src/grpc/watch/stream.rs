@@ -19,8 +19,8 @@ use crate::grpc::service::Proxy;
 pub(super) const NO_WATCH_ID: i64 = -1;
 const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 
-/// Serves a client's watch stream until the client resets it or an error ends it. Handles no requests and no events
-/// while the client does not read its responses.
+/// Serves a client's watch stream until the client resets it or an error ends it. A client that has sent its last
+/// request still gets events. Handles no requests and no events while the client does not read its responses.
 pub(in crate::grpc) async fn serve(
     proxy: Proxy,
     metadata: Metadata,
@@ -56,7 +56,8 @@ pub(in crate::grpc) async fn serve(
         };
         tokio::select! {
             (watcher, item) = next_item => stream.handle_item(watcher, item)?,
-            // Clients match the responses to creations by their order.
+            // Clients match creation responses to their requests by order, so no request is read while a creation is
+            // open.
             request = inbound.next(), if has_requests && !stream.is_creating => match request? {
                 Some(request) => stream.handle_request(&request)?,
                 None => has_requests = false,
@@ -110,12 +111,15 @@ impl Stream {
         self.outbound.send_now(Message::encode(response))
     }
 
+    /// Decodes a request, and creates a watcher, cancels one, or requests progress. Ignores an unknown request, and the
+    /// cancellation of an unknown watch id.
     fn handle_request(&mut self, request: &Bytes) -> Result<(), Status> {
         match decode::<pb::WatchRequest>(request)?.request_union {
             Some(RequestUnion::CreateRequest(create)) => return self.create(create),
             Some(RequestUnion::CancelRequest(cancel)) => {
                 if let Some(&id) = self.by_watch_id.get(&cancel.watch_id) {
-                    // The latest header may be that of another watcher, and ahead of the events of this one.
+                    // The latest header may be that of another watcher. The response must not claim a revision whose
+                    // events this watcher has not got.
                     let revision = self.header.revision.min(self.watchers[&id].next - 1);
                     return self.cancel(
                         id,
@@ -142,6 +146,7 @@ impl Stream {
         if self.hub().is_full() {
             return Err(Status::REQUEST_TOO_MANY_REQUESTS);
         }
+        // Normalize the filters, so that equivalent watchers have equal selectors and can share a feed.
         request.filters.sort_unstable();
         request.filters.dedup();
         let namespace = &self.proxy.shared.namespace;
@@ -163,6 +168,7 @@ impl Stream {
         let id = self.hub().new_id();
         self.watchers.insert(id, watcher);
         self.is_creating = true;
+        // An open progress request covers the whole stream, so it must wait for the new watcher too.
         if !self.awaited_progress.is_empty() {
             self.awaited_progress.insert(id);
         }
@@ -170,8 +176,8 @@ impl Stream {
         Ok(())
     }
 
-    /// Starts a task that watches on a member for this watcher. `is_created` is true if the client already has its
-    /// creation response.
+    /// Starts a feed, a task that watches on a member, for this watcher from its next revision. Asks it for progress if
+    /// an open request awaits this watcher. `is_created` is true if the client already has its creation response.
     fn start_feed(&self, watcher: Id, is_created: bool) {
         let Watcher { selector, next, .. } = &self.watchers[&watcher];
         let mut hub = self.hub();
@@ -203,7 +209,8 @@ impl Stream {
         )
     }
 
-    /// Removes a watcher, and sends its last response.
+    /// Removes a watcher, and sends its last response. Answers an open progress request that was waiting only for this
+    /// watcher.
     fn remove(&mut self, id: Id, response: &WatchResponse) -> Result<(), Status> {
         self.watchers.remove(&id);
         self.hub().unsubscribe(id);
@@ -238,6 +245,8 @@ impl Stream {
             }
             Item::Canceled(response) => self.cancel(id, *response),
             Item::Detached => {
+                // The watcher has left its feed because the queue was full. The client has caught up with the queue
+                // now.
                 self.start_feed(id, true);
                 Ok(())
             }
@@ -271,6 +280,7 @@ impl Stream {
             watcher.watch_id = self.next_watch_id;
             self.next_watch_id += 1;
         }
+        // A watcher without a start revision begins after the member's current revision.
         if watcher.next == 0 {
             watcher.next = self.header.revision.saturating_add(1);
         }
@@ -319,7 +329,8 @@ impl Stream {
             .for_each(|&id| hub.request_progress(id));
     }
 
-    /// Stops waiting for the progress of one watcher. If it was the last one, answers the client's progress request.
+    /// Stops waiting for the progress of one watcher. If it was the last one, answers the client's progress request,
+    /// and starts the next one if the client has asked again meanwhile.
     ///
     /// Feeds can be at different revisions. If the client has an event that is newer than the progress of the slowest
     /// one, no revision is right for the whole stream, and each watcher gets its own notification.
@@ -347,6 +358,7 @@ impl Stream {
         Ok(())
     }
 
+    /// Sends a progress notification for one watcher, or with `NO_WATCH_ID` for the whole stream.
     fn send_progress(&mut self, watch_id: i64, revision: i64) -> Result<(), Status> {
         self.sent_revision = self.sent_revision.max(revision);
         let header = Some(ResponseHeader {

@@ -66,8 +66,8 @@ impl FeedTask {
         self.hub().has_feed(self.id)
     }
 
-    /// Opens one watch call to a member at `start_revision`, and passes its responses to the hub until the call or the
-    /// feed ends.
+    /// Opens one watch call to a member at `start_revision`, passes its responses to the hub, and sends it the progress
+    /// requests of the watchers, until the call or the feed ends.
     async fn watch(&self, start_revision: i64) -> Result<(), Status> {
         let ended = async {
             while self.exists() {
@@ -78,7 +78,8 @@ impl FeedTask {
             opened = Box::pin(self.open(start_revision)) => opened?,
             () = ended => return Ok(()),
         };
-        // Only one progress request is open at a time, so that a response is never older than the request of a client.
+        // Only one progress request is open at a time, until it is answered or this deadline passes. Otherwise the
+        // response to an earlier one could be taken for that to a client's later request.
         let mut progress_deadline = None;
         while self.exists() {
             if progress_deadline.is_none()
@@ -121,7 +122,8 @@ impl FeedTask {
         Ok(())
     }
 
-    /// Creates the watcher on a member and reports its response to the hub. Returns both directions of the call.
+    /// Creates the watcher on a member and reports its response, which may be a rejection, to the hub. Returns the
+    /// sender for further requests, and the responses.
     async fn open(
         &self,
         start_revision: i64,

@@ -87,7 +87,8 @@ impl Archive {
         self.keys.as_deref().map(Keys::ids).unwrap_or_default()
     }
 
-    /// Returns the id of the key with which an object is encrypted, if it is. That needs no key.
+    /// Returns the id of the key with which an object is encrypted, or `None` if it is not encrypted. The id is read
+    /// from the plaintext header, so the key itself is not needed.
     ///
     /// # Errors
     /// [`Error::Store`], [`Error::Object`].
@@ -112,7 +113,8 @@ impl Archive {
         Ok(ids.map(|id| Timeline { cluster_id, id }).collect())
     }
 
-    /// Returns names and sizes of the objects in `dir` of a timeline that sort after `after`. Leaves out unknown names.
+    /// Returns the name and the size in bytes of each object in `dir` of a timeline whose name sorts after `after`.
+    /// Leaves out names that cannot be parsed, or that belong in the other directory.
     pub(crate) fn list(
         &self,
         timeline: Timeline,
@@ -136,6 +138,7 @@ impl Archive {
         Ok(names)
     }
 
+    /// Deletes objects of a timeline. Sends no request if there are no `names`.
     pub(crate) fn delete(
         &self,
         timeline: Timeline,
@@ -158,7 +161,8 @@ impl Archive {
         Ok(u64::from_le_bytes(bytes))
     }
 
-    /// Writes an object with `size_bytes` of content, which comes from `fill`. Returns the size of the object.
+    /// Writes an object with `size_bytes` of content, which comes from `fill`. The content is compressed, wrapped in
+    /// an envelope with `metadata`, and encrypted if the archive has keys. Returns the stored size in bytes.
     pub(crate) fn write(
         &self,
         path: &str,
@@ -220,7 +224,8 @@ impl Archive {
         self.check_in_steps(timeline, name, &mut || true)
     }
 
-    /// Reads a whole object and checks its envelope, in steps. Calls `pause` after each step, and gives up if it returns false.
+    /// Reads a whole object and checks its envelope, in steps of `STEP_BYTES`. The reader verifies the checksum when it
+    /// reaches the end, so the content is discarded. Calls `pause` after each step, and gives up if it returns false.
     pub(crate) fn check_in_steps(
         &self,
         timeline: Timeline,
@@ -268,11 +273,13 @@ impl Archive {
         })
     }
 
+    /// Downloads and decodes one segment.
     pub(crate) fn read_segment(
         &self,
         timeline: Timeline,
         name: SegmentName,
     ) -> Result<Segment, Error> {
+        // `read_segments` does not use the size of an `Edge`, so 0 is passed.
         let segments = [Edge::new(timeline, name, 0)];
         let read = self.read_segments(&segments).next();
         read.expect("one result for each name")
@@ -295,7 +302,9 @@ impl Archive {
         Ok(Segment::decode(&metadata, content.into(), name)?)
     }
 
-    /// Removes encryption and envelope.
+    /// Removes the encryption and the envelope of the object at `path`. `is_encrypted` comes from the object's name.
+    ///
+    /// An archive with keys refuses a plaintext object, because anybody with access to the store could have written it.
     fn unwrap<'a>(
         &self,
         input: Box<dyn Read + 'a>,

@@ -134,6 +134,7 @@ impl Error {
     }
 
     /// Converts an error of reading the object `name`. The `io::Error` may wrap a [`StoreError`] or a [`Fault`].
+    /// Any other I/O error comes from decoding the object, and so counts as damage.
     pub(crate) fn of_read(name: &str, error: io::Error) -> Self {
         let error = match error.downcast::<StoreError>() {
             Ok(StoreError::NotFound) => return Fault::Missing.of(name),
@@ -151,7 +152,7 @@ impl Error {
     }
 }
 
-/// Turns the error of an object into `None`.
+/// Turns an error that concerns only one object (it is missing, damaged or unusable) into `None`.
 pub(crate) fn if_intact<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
         Err(error) if error.is_of_object() => Ok(None),

@@ -57,7 +57,8 @@ pub(crate) fn snapshot_bytes(image: &BboltEncoder) -> u64 {
     image.image_bytes() + IMAGE_HASH_BYTES as u64
 }
 
-/// Writes the snapshot file. Calls `step` with the number of bytes of each piece.
+/// Writes etcd's snapshot file: the image, followed by its SHA-256. Calls `step` with the size in bytes of each piece
+/// that was written; an error from `step` aborts the write.
 pub(crate) fn write_snapshot(
     image: &mut BboltEncoder,
     output: &mut dyn Write,

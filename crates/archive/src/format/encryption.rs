@@ -46,6 +46,7 @@ pub(crate) struct Decryptor<R> {
 }
 
 impl<W: Write> Encryptor<W> {
+    /// Writes the encryption header to `output`, and derives the key of the object `name` from the first of `keys`.
     pub(crate) fn new(mut output: W, keys: &Keys, name: &str, salt: &[u8]) -> io::Result<Self> {
         let mut header = MAGIC.to_vec();
         header.put_u32_le(VERSION);
@@ -65,6 +66,7 @@ impl<W: Write> Encryptor<W> {
         self.write_piece(true)
     }
 
+    /// Encrypts and writes the buffered piece. `is_last` goes into the nonce, so that a reader detects truncation.
     fn write_piece(&mut self, is_last: bool) -> io::Result<()> {
         let nonce = nonce(self.pieces, is_last);
         self.key
@@ -93,6 +95,7 @@ impl<W: Write> Write for Encryptor<W> {
 }
 
 impl<R: Read> Decryptor<R> {
+    /// Reads the encryption header, and derives the key of the object `name` from the key that the header names.
     pub(crate) fn new(mut input: R, keys: &Keys, name: &str) -> io::Result<Self> {
         let (header, id) = read_header(&mut input)?;
         let key = keys.find(id).ok_or(Fault::UnknownKey(id))?;
@@ -116,6 +119,7 @@ impl<R: Read> Decryptor<R> {
         if len < TAG_BYTES {
             return Err(Fault::Cut.into());
         }
+        // The last piece is always shorter than a full one, and may consist of its tag alone.
         let is_last = len < full_len;
         let nonce = nonce(self.pieces, is_last);
         let decrypted = self.key.open_in_place(nonce, Aad::empty(), &mut piece);

@@ -44,7 +44,8 @@ pub(crate) struct ContentReader<R> {
     is_checked: bool,
 }
 
-/// Writes an object whose content comes from `fill`. `size_bytes` is the size of the content.
+/// Writes the object `name` in the shape above: header, compressed content and checksum. `fill` must write exactly
+/// `size_bytes` of content.
 pub(crate) fn write(
     output: &mut dyn Write,
     name: &str,
@@ -109,6 +110,7 @@ impl<R: Read> ContentReader<R> {
 }
 
 impl<R: Read> Read for ContentReader<R> {
+    /// Reads decompressed content. At its end, verifies the checksum in the trailer before it returns 0.
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.is_checked || buffer.is_empty() {
             return Ok(0);

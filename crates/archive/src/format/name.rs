@@ -103,6 +103,7 @@ impl Name {
             .split('-')
             .map(|number| u64::from_str_radix(number, 16).ok())
             .collect::<Option<Vec<_>>>()?;
+        // The numbers are laid out as in the table at the top of this file.
         let name = match (suffix, numbers.as_slice()) {
             ("zst", [first_index, from_hash, end @ ..]) => {
                 let from = Position {
@@ -138,7 +139,7 @@ impl Name {
     }
 }
 
-/// Converts the five numbers of `END` in a name. Returns `None` if one is out of range.
+/// Converts the five numbers of `END` in a name. Returns `None` if their count is wrong or one is out of range.
 fn checkpoint(numbers: &[u64]) -> Option<Checkpoint> {
     let &[index, hash, anchor, revision, time_ms] = numbers else {
         return None;

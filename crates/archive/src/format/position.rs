@@ -34,7 +34,7 @@ pub struct Checkpoint {
 }
 
 impl Position {
-    /// Returns the position after the next entry.
+    /// Returns the position after `entry`, which must be the next entry in the log.
     #[must_use]
     pub fn after(self, entry: &Entry) -> Self {
         // An entry with a request is a new anchor, so the hash starts over.

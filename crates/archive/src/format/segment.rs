@@ -51,7 +51,7 @@ impl SegmentBuilder {
         }
     }
 
-    /// Adds the next entry.
+    /// Appends the record of the next entry, and advances the end of the segment to it.
     pub(crate) fn push(&mut self, committed: &CommittedEntry) {
         let entry = &committed.entry;
         assert_eq!(entry.index, self.end.position.index + 1, "no gap");
@@ -64,7 +64,10 @@ impl SegmentBuilder {
         self.end.advance(entry);
     }
 
-    /// Adds the mark of the last entry. Its time is raised to that of the mark before it.
+    /// Appends the mark of the last entry, and sets the revision and the time of the segment's end from it. Times never
+    /// decrease, so a time before that of the previous mark is raised to it.
+    ///
+    /// For a late mark, the earliest possible time of its entries goes into the metadata, as long as there is space.
     pub(crate) fn mark(&mut self, dated: DatedMark) {
         let mark = dated.mark;
         let is_late = dated.late_since_ms.is_some();
@@ -166,6 +169,7 @@ impl Segment {
                 }
                 self.marks.push(DatedMark {
                     mark,
+                    // A late mark allows any earlier time, until `decode` narrows that down from the metadata.
                     late_since_ms: (kind == LATE_MARK).then_some(0),
                 });
             }

@@ -50,6 +50,7 @@ impl Catalog {
             let newest_base = TimelineCatalog::of_names(timeline, names.clone())
                 .bases
                 .pop();
+            // Segment names begin with their first index, so listing after this prefix skips the older segments.
             let previous_base_index = newest_base.map_or(0, |base| base.previous);
             let after = format!("{previous_base_index:016x}");
             names.extend(archive.list(timeline, "log", &after)?);
@@ -68,7 +69,8 @@ impl Catalog {
         Ok(Self { timelines })
     }
 
-    /// Removes the object that an error is about. Returns false if there is none.
+    /// Removes the base or segment that `error` concerns, and recomputes the chains. Returns false if the catalog has
+    /// no such object.
     pub(super) fn remove(&mut self, error: &Error) -> bool {
         for catalog in &mut self.timelines {
             let is_kept = |name| !error.is_about(&catalog.timeline.path(name));
@@ -104,6 +106,8 @@ impl TimelineCatalog {
     }
 
     /// Builds the catalog of a timeline from the names of its objects and their sizes in bytes.
+    ///
+    /// Objects before the highest expiry marker (`Name::Oldest`) only go into `expired`, and into the total size.
     pub(crate) fn of_names(timeline: Timeline, names: Vec<(Name, u64)>) -> Self {
         let oldest_marks = names.iter().filter_map(|(name, _)| match name {
             Name::Oldest(index, is_encrypted) => Some((*index, *is_encrypted)),
@@ -237,10 +241,11 @@ impl TimelineCatalog {
     /// [`Error::Store`].
     pub fn branches(&self, archive: &Archive) -> Result<Vec<&Chain>, Error> {
         let mut kept: Vec<&Chain> = Vec::new();
+        // Visit the chains that end last first, so that each is compared only with those that reach at least as far.
         for chain in self.chains.iter().rev() {
             let mut covering = kept.clone();
             covering.retain(|other| other.start().position.index <= chain.start().position.index);
-            // If the segment that would show it is damaged, the chain is kept.
+            // If the segment that would prove containment is damaged, the chain is kept.
             let is_contained = if_intact(chain.is_continued(archive, &covering))?.unwrap_or(false);
             if !is_contained {
                 kept.push(chain);
@@ -256,7 +261,7 @@ impl TimelineCatalog {
         let damaged = self.damaged.iter().map(|(base, _)| base);
         let listed = self.bases.iter().chain(damaged);
         let is_listed = |index: u64| listed.clone().any(|base| base.end.position.index == index);
-        // Each base refers to its predecessor, and the mark to the oldest base. The index 0 stands for none.
+        // Each base refers to the previous base, and the expiry marker to the oldest base. The index 0 stands for none.
         let referenced = self.bases.iter().map(|base| base.previous).chain([oldest]);
         let mut patterns = Vec::new();
         for index in referenced {
@@ -267,6 +272,7 @@ impl TimelineCatalog {
         }
         patterns.sort_unstable();
         patterns.dedup();
+        // Every timeline begins with a base. If there is none, that is an error even if no name refers to one.
         let has_no_base = self.bases.is_empty() && self.damaged.is_empty();
         if has_no_base && patterns.is_empty() {
             patterns.push("*".to_owned());
@@ -281,7 +287,8 @@ impl TimelineCatalog {
             .collect()
     }
 
-    /// Returns an error for each range of entries that is neither in a segment nor in a recorded gap.
+    /// Returns an error for each range of entries that is neither in a segment nor in a recorded gap. A base records a
+    /// gap if the writer could not archive the entries between its `log_end` and its own index.
     pub(crate) fn holes(&self) -> impl Iterator<Item = Error> {
         // Each range is a pair: the index before its first entry, and the index of its last entry.
         let segments = self.segments.iter();
@@ -308,7 +315,7 @@ impl TimelineCatalog {
         })
     }
 
-    /// Returns an error if objects reach further than any chain, because one is missing or damaged.
+    /// Fails if the listing shows entries beyond the end of the last chain, which a missing or damaged object cuts off.
     pub(crate) fn check_end(&self) -> Result<(), Error> {
         let end_index = self.end_index();
         for ((base, _), error) in self.damaged.iter().zip(self.damage()) {
@@ -324,7 +331,8 @@ impl TimelineCatalog {
             let pattern = format!("{}/bases/*", self.timeline.dir());
             return Err(Error::MissingBase(pattern));
         }
-        // Segments that begin earlier are those of a second writer, which have lost their own path.
+        // A segment that begins within the chain proves no loss: it is from a second writer, whose earlier segments do
+        // not connect to a base.
         if unreached.from.index > end_index {
             return Err(Error::MissingEntries {
                 timeline: self.timeline,

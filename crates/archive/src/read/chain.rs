@@ -19,8 +19,11 @@ pub struct Chain {
 }
 
 impl Chain {
-    /// Returns one chain for each position at which no further segment begins, ordered by their ends. A fork leaves two chains, and
-    /// two writers of one history may do so too. `segments` must be sorted by their first index.
+    /// Returns one chain for each reachable position at which no further segment begins, ordered by their ends. A fork
+    /// leaves two chains, and two writers of one history may do so too. `segments` must be sorted by their first index.
+    ///
+    /// Where two paths join and the preferred one begins at a later base, the other also becomes a chain that ends
+    /// there.
     pub(crate) fn find(
         timeline: Timeline,
         bases: &[BaseName],
@@ -32,6 +35,7 @@ impl Chain {
             .collect();
         let Paths { incoming, starts } = Paths::find(&bases, segments);
         let junctions = junctions(segments);
+        // Builds a chain by following the best path backwards from `position`, collecting the bases on the way.
         let chain_ending_at = |mut position: Position| {
             let mut chain = Self {
                 timeline,
@@ -52,7 +56,8 @@ impl Chain {
         let mut ends = BTreeSet::from_iter(starts.keys().copied());
         for &(name, size_bytes) in segments {
             ends.remove(&name.from);
-            // A path that joins one with a later start still has the moments before that start.
+            // This segment ends on a path that begins at a later base. Only its own path has the moments before that
+            // base.
             if let Some(&start) = starts.get(&name.from)
                 && start < starts[&name.end.position]
             {
@@ -119,7 +124,8 @@ impl Chain {
         Ok(computed == position)
     }
 
-    /// Returns true if this chain begins after another one has ended, as it does after a gap.
+    /// Returns true if this chain is of the same cluster id as `earlier`, and begins after `earlier` has ended, as it
+    /// does after a gap. Time and revision must not decrease, and the start must sort after that end.
     pub(crate) fn follows(&self, earlier: &Self) -> bool {
         let start = self.start();
         let earlier_end = earlier.end();
@@ -135,7 +141,7 @@ impl Chain {
             && start_key > earlier_end_key
     }
 
-    /// Leaves out the chains that another one continues.
+    /// Returns `chains` without those whose end lies on another one, ordered by their last index.
     pub(crate) fn without_continued<'a>(
         archive: &Archive,
         mut chains: Vec<&'a Self>,
@@ -156,7 +162,8 @@ impl Chain {
         Ok(kept)
     }
 
-    /// Returns true if one of the `others` passes through the end of this chain.
+    /// Returns true if one of the `others` passes through the end of this chain. Within one timeline, a chain whose
+    /// position is random is matched by the digest of its last base instead.
     pub(crate) fn is_continued(&self, archive: &Archive, others: &[&Self]) -> Result<bool, Error> {
         for other in others.iter().rev() {
             let contains_end = other.contains(archive, self.end().position);
@@ -175,7 +182,8 @@ impl Chain {
 
     /// Returns true if this chain reaches as far as `other`, and has the same digest at the last base of `other`.
     ///
-    /// This relates a base whose writer had no log, and so gave it a random position. For any other chain it returns false.
+    /// A writer that lacks the anchor entry gives its base a random position (`anchor == 0`), which matches no segment
+    /// of another writer, so digests are compared instead. Returns false if the end of `other` has an anchor.
     fn has_last_base_of(&self, archive: &Archive, other: &Self) -> Result<bool, Error> {
         let base = other.bases[other.bases.len() - 1];
         let index = base.end.position.index;
@@ -189,7 +197,8 @@ impl Chain {
         Ok(digest != 0 && self.digest_at(archive, index)? == Some(digest))
     }
 
-    /// Reads the running digest after one of its entries.
+    /// Reads the running digest after the entry at `index`, from a base or a segment. An unknown digest is 0 from a
+    /// base and `None` from a segment. Also returns `None` if the chain does not have the entry.
     pub(crate) fn digest_at(&self, archive: &Archive, index: u64) -> Result<Option<u64>, Error> {
         if let Some(base) = self.bases.iter().find(|b| b.end.position.index == index) {
             return Ok(Some(archive.metadata(self.timeline, *base)?.digest));
@@ -224,8 +233,8 @@ impl Paths {
             let Some(&start) = starts.get(&name.from) else {
                 continue;
             };
-            // A lower revision at the same position means that the writer has not marked its last entries yet. The marks of another
-            // writer, with which the path may go on, would not date them.
+            // A lower revision at the same position means that the writer had not yet recorded time marks for its last
+            // entries. If the path continued with another writer's segments, those entries would remain without a time.
             let rank = |name: &SegmentName| (name.end.revision, Reverse(starts[&name.from]));
             if let Some((rival, _)) = incoming.get(&name.end.position)
                 && rank(rival) > rank(&name)

@@ -82,6 +82,7 @@ impl Catalog {
             };
             let has_removed_object = intact.remove(&error);
             if !has_removed_object {
+                // Other errors may only result from the removals, so the original damage is reported in their place.
                 return match error {
                     Error::Store(_) | Error::Ambiguous(_) => Err(error),
                     _ => Err(first_error),
@@ -98,6 +99,9 @@ impl Catalog {
     }
 
     /// Plans the `target` from the chains of `intact`, which is this catalog without the objects that are known to be damaged.
+    ///
+    /// It selects the one chain in `scope` that has the target, resolves the target to a revision, and fails if another
+    /// timeline, a wrong clock or a missing object makes that answer uncertain.
     fn choose(
         &self,
         intact: &Self,
@@ -112,6 +116,7 @@ impl Catalog {
                 .any(|chain| chain.timeline == catalog.timeline)
         };
         let relations = TimelineRelations::of(self.timelines.iter().filter(has_chain_in_scope));
+        // A trial is a timeline to which no client has written, and whose data lives on in another one.
         in_scope.retain(|chain| relations.standing(chain.timeline.id) != Standing::Trial);
         let newest = newest(archive, &in_scope, &relations)?;
         let is_newest = |chain: &Chain| newest.iter().any(|other| std::ptr::eq(*other, chain));
@@ -121,7 +126,7 @@ impl Catalog {
         let longest = Chain::without_continued(archive, with_target.clone())?;
         let mut chain = only_latest_timeline(&longest, &relations)?;
 
-        // The entry for a revision is only found during the replay, so it has no mark.
+        // A mark has the index and the time of the target's entry. For a revision, only the replay finds that entry.
         let (revision, mark) = match target {
             Target::Latest => (chain.end().revision, Some(mark_of(chain.end()))),
             Target::Revision(revision) => {
@@ -146,6 +151,7 @@ impl Catalog {
         if target == Target::Latest || is_past_end {
             self.check_end(catalog, scope)?;
         }
+        // The goal tells the replay where to stop, and which chain ends belong to the history that it may follow.
         let goal = match mark {
             Some(mark) => goal_of(archive, chain, &in_scope, mark.index)?,
             None => Goal {
@@ -170,6 +176,7 @@ impl Catalog {
 
     /// Fails if the mark that follows `found` is from a wrong clock. The revision may have changed at any time before such a mark.
     fn check_clock_after(&self, chain: &Chain, found: Found, scope: Scope) -> Result<(), Error> {
+        // After a doubtful entry, the following marks are late, so the last mark of the chain is tested instead.
         let next_ms = match found.is_doubtful {
             true => Some(chain.last_mark_ms()),
             false => found.next_ms,
@@ -183,8 +190,8 @@ impl Catalog {
         Ok(())
     }
 
-    /// Fails with [`Error::Ambiguous`] if an unrelated cluster has passed through `revision` too, although its objects for that
-    /// revision are gone.
+    /// Fails with [`Error::Ambiguous`] if an unrelated cluster among `all` chains has passed through `revision` too,
+    /// although its objects for that revision are gone: it began below that revision, and its chain starts above it.
     fn check_no_other_had(
         &self,
         chain: &Chain,
@@ -192,7 +199,8 @@ impl Catalog {
         revision: i64,
     ) -> Result<(), Error> {
         for &other in all {
-            // A later timeline may be the same cluster, which could not prove that.
+            // A later timeline with the same cluster id may be this cluster, which could not prove that it continues
+            // `chain`.
             let may_continue = other.timeline.id > chain.timeline.id
                 && other.timeline.cluster_id == chain.timeline.cluster_id
                 && other.start().revision >= chain.end().revision;
@@ -230,7 +238,8 @@ impl Catalog {
         if self.of(chain).source_id() != Some(cluster_id) {
             return false;
         }
-        // The note of a divergence also applies to the earlier timelines of the shadow.
+        // `Note::Parted` records that the shadow diverged from its source. It also covers the shadow's earlier
+        // timelines.
         let has_parted = |other: &TimelineCatalog| {
             other.timeline.cluster_id == chain.timeline.cluster_id
                 && other.timeline.id >= chain.timeline.id
@@ -258,7 +267,8 @@ impl Catalog {
         limits_ms.any(|limit_ms| time_ms > limit_ms.saturating_add(FUTURE_MS_MAX))
     }
 
-    /// Returns the chains in a scope, at least one.
+    /// Returns the chains in a scope, at least one. If there are none, the error says why: the cluster id or the
+    /// selector matches nothing, objects are missing, or the archive is empty.
     fn chains_in(&self, scope: Scope) -> Result<Vec<&Chain>, Error> {
         let mut chains: Vec<_> = self.timelines.iter().flat_map(|t| &t.chains).collect();
         if let Some(selector) = scope.selector {
@@ -283,7 +293,8 @@ impl Catalog {
         Err(missing.next().unwrap_or(Error::Empty))
     }
 
-    /// Keeps only the chains in the family of the one that ends latest.
+    /// Keeps only the chains in the family of the one that ends latest. A family is all timelines that descend from the
+    /// same data, and is named by the id of the first of them.
     fn retain_latest_family(&self, chains: &mut Vec<&Chain>) {
         let Some(latest) = chains.iter().max_by_key(|chain| chain.end().time_ms) else {
             return;
@@ -315,6 +326,9 @@ impl Catalog {
 }
 
 /// Returns true if `later` is a related timeline that may have entries after the end of `earlier`.
+///
+/// That is ruled out if the cluster of `earlier` was still running after `later` began (`has_seen`), or if `earlier` is
+/// noted to have the history of `later` (`covers`) and reaches at least as far.
 fn may_follow(later: &TimelineCatalog, earlier: &TimelineCatalog) -> bool {
     let later_id = later.timeline.id;
     let is_related = later.timeline.cluster_id == earlier.timeline.cluster_id
@@ -356,7 +370,7 @@ fn only_latest_timeline<'a>(
     }
 }
 
-/// Returns the chains that no other chain follows, continues or replaces.
+/// Returns the chains that no other chain follows, continues or replaces: the candidates for the latest moment.
 fn newest<'a>(
     archive: &Archive,
     chains: &[&'a Chain],
@@ -371,6 +385,7 @@ fn newest<'a>(
     unreplaced.retain(|chain| relations.standing(chain.timeline.id) == Standing::Newest);
     let mut newest = Vec::new();
     for chain in Chain::without_continued(archive, unreplaced)? {
+        // A longer chain of any timeline counts as a continuation, even if that timeline has been replaced.
         let mut longer = chains.to_vec();
         longer.retain(|other| other.end().position.index > chain.end().position.index);
         if !chain.is_continued(archive, &longer)? {
@@ -378,7 +393,7 @@ fn newest<'a>(
         }
     }
     if newest.is_empty() {
-        // After lost notes, timelines may replace each other in a circle.
+        // If notes were lost, timelines may replace each other in a cycle. Replacement is then ignored.
         return Chain::without_continued(archive, last_in_timeline);
     }
     Ok(newest)
@@ -437,7 +452,8 @@ fn check_not_outlived(
     Err(Error::Ambiguous(selectors(&candidates)))
 }
 
-/// Returns the goal of an entry in a chain. Any of the `others` that continues the chain, or is continued by it, may have the entry.
+/// Returns the replay goal for the entry at `index` of `chain`. It includes the end of each of the `others` that
+/// reaches that index and has the same history, so that the replay may use its objects too.
 fn goal_of(archive: &Archive, chain: &Chain, others: &[&Chain], index: u64) -> Result<Goal, Error> {
     let mut ends = BTreeSet::new();
     for &other in others {
@@ -455,8 +471,9 @@ fn goal_of(archive: &Archive, chain: &Chain, others: &[&Chain], index: u64) -> R
 /// Returns the entry for a time, and the chain that has it. All `chains` are of one cluster and have that time. `longest` are those
 /// among them that no other one continues.
 ///
-/// Two writers of one timeline have marked the same entries, and the earlier mark is nearer to the truth. Timelines that follow each
-/// other overlap only if a clock was wrong, so they must agree.
+/// If the chains give different entries, the highest revision wins: two writers of one timeline date the same entries,
+/// and the earlier time is more accurate. Successive timelines overlap in time only if a clock was wrong, so with
+/// several `longest` chains all answers must agree.
 fn entry_at_time<'a>(
     archive: &Archive,
     chains: &[&'a Chain],
@@ -478,7 +495,8 @@ fn entry_at_time<'a>(
     }
     let revisions = answers.iter().map(|(_, found)| found.mark.revision);
     let lowest_revision = revisions.min().unwrap_or(i64::MAX);
-    // Doubtful answers count only if all chains have given one.
+    // An answer is doubtful if the next entries may have been applied before the time too. Such answers count only
+    // if every chain has given one.
     let are_all_doubtful =
         unknown_range.is_none() && answers.iter().all(|(_, found)| found.is_doubtful);
     if !are_all_doubtful {
@@ -524,7 +542,7 @@ fn with_earlier_ends(error: Error, all: &[&Chain], dated: &[&Chain], time_ms: u6
     Error::TimeUnknown { first, last }
 }
 
-/// Returns the shortest selector of each chain.
+/// Returns the shortest selector of each chain. It names the branch only if several of the chains share a timeline.
 pub fn selectors(chains: &[&Chain]) -> Vec<String> {
     let selector = |chain: &&Chain| {
         let in_timeline = chains

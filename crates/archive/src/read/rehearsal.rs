@@ -13,7 +13,7 @@ use crate::{
 pub struct Rehearsal {
     /// Index of an entry that the archive must reach first.
     pub index: u64,
-    /// True if a base with other keys is marked as suspect.
+    /// True if a failed comparison marks the restored base as suspect, so that restores avoid it.
     pub accuses: bool,
     expected: HashKv,
 }
@@ -32,8 +32,10 @@ impl Rehearsal {
         })
     }
 
-    /// Restores from the `archived` end, and returns the revision that has the member's hash. Returns `None` if a compaction has come
-    /// between, so that nothing can be compared.
+    /// Restores the member's moment from the history that ends at `archived`, and compares its `HashKV` with the
+    /// member's. Returns the revision at which they match. Returns `None` if nothing can be compared, because that
+    /// moment lies in a gap of the archive or the restored state is compacted further. On a mismatch, it may mark the
+    /// base as suspect.
     ///
     /// # Errors
     /// The restore fails, needs an older base, or has other keys.
@@ -66,6 +68,7 @@ impl Rehearsal {
         }
         let mut replay = Replay::run(archive, &plan, options)?;
         let base = replay.base.name;
+        // A rehearsal also fails if the replay succeeded only by avoiding a damaged object.
         if let Some(error) = replay.skipped.pop() {
             return Err(error);
         }
@@ -77,6 +80,7 @@ impl Rehearsal {
             revision
         };
         let restored_hash = replay.stores().kv.reader().hash_kv(hash_revision).ok();
+        // The hash covers only the history after the last compaction, so a later compaction changes it.
         let comparable_hash = restored_hash
             .filter(|restored| restored.compact_revision <= self.expected.compact_revision);
         match comparable_hash {
@@ -109,7 +113,7 @@ pub fn note_rehearsal(archive: &Archive, timeline: Timeline, done: Rehearsed) ->
     let mut earlier = TimelineCatalog::load_bases(archive, timeline)?.notes;
     earlier.retain(|note| matches!(note, Note::Rehearsed(other) if *other != done));
     archive.put_note(timeline, Note::Rehearsed(done))?;
-    // A store may refuse all deletions, and the newest note counts.
+    // The error is ignored: a store may refuse all deletions, and readers use only the newest note.
     let _ = archive.delete(timeline, earlier.into_iter().map(Name::Note));
     Ok(())
 }

@@ -98,7 +98,8 @@ impl TimelineCatalog {
 }
 
 impl<'a> TimelineRelations<'a> {
-    /// Relates these timelines to each other.
+    /// Collects the timelines that have a chain, and decides which are trials, by the table in the header of this
+    /// module.
     pub fn of(timelines: impl IntoIterator<Item = &'a TimelineCatalog>) -> Self {
         let line = |catalog: &'a TimelineCatalog| {
             Some(Line {
@@ -128,7 +129,7 @@ impl<'a> TimelineRelations<'a> {
         Self { lines }
     }
 
-    /// Returns the place of a timeline.
+    /// Returns whether a timeline is a trial, replaced, or the newest. One without any chain counts as a trial.
     pub fn standing(&self, id: TimelineId) -> Standing {
         let Some(line) = self.line(id).filter(|line| !line.is_trial) else {
             return Standing::Trial;
@@ -140,6 +141,7 @@ impl<'a> TimelineRelations<'a> {
 
     /// Returns true if a timeline has taken over all writes of an earlier one, through any number of others.
     pub(crate) fn continues(&self, later: TimelineId, earlier: TimelineId) -> bool {
+        // If the cluster of `other` was still running after `line` began, it may have accepted further writes.
         let takes_over = |line: &Line<'_>, other: &Line<'_>| {
             line.has_all_of(other) && !other.catalog.has_seen(line.id)
         };
@@ -175,7 +177,8 @@ impl Line<'_> {
             .is_none_or(|descent| self.last.end().revision > descent.origin_revision)
     }
 
-    /// Returns true if this timeline has all writes of `other`. Of two timelines with the same writes, only the younger one does.
+    /// Returns true if this timeline has all writes of `other`. If each has all writes of the other, it is true only
+    /// for the younger one, so that they do not replace each other.
     fn has_all_of(&self, other: &Self) -> bool {
         let is_younger = self.id > other.id;
         if self.covers_to_end(other) {
@@ -184,7 +187,7 @@ impl Line<'_> {
         if other.covers_to_end(self) {
             return false;
         }
-        // Without such notes, only the descent can show it.
+        // Without `Note::Covers`, this timeline must descend from `other` at its last revision.
         let Some((parent_id, revision)) = self.descent.and_then(|descent| descent.parent) else {
             return false;
         };
@@ -205,7 +208,7 @@ impl Line<'_> {
         self.catalog.family() == other.catalog.family()
     }
 
-    /// Returns true if it has run after a later timeline of its family began.
+    /// Returns true if this timeline's cluster was still running after a `later` timeline of its family began.
     fn has_outlived(&self, later: &Self) -> bool {
         if self.id >= later.id || !self.is_kin(later) {
             return false;
@@ -213,7 +216,8 @@ impl Line<'_> {
         if self.catalog.has_seen(later.id) {
             return true;
         }
-        // A writer that is stopped looks at the timelines first, so no clocks need to be compared then.
+        // A writer that shuts down cleanly first notes the later timelines, so for a stopped timeline `has_seen` is
+        // conclusive. Otherwise the times of the two timelines are compared.
         let has_written_since =
             !self.catalog.is_stopped() && self.last.end().time_ms > later.first.start().time_ms;
         has_written_since && !later.has_all_of(self)
@@ -221,10 +225,11 @@ impl Line<'_> {
 
     /// Returns true if this timeline has taken the place of another one, by the table in the header of this module.
     fn replaces(&self, other: &Self) -> bool {
+        // The cluster of `other` was still running after this timeline began, so both were in use side by side.
         if other.catalog.has_seen(self.id) {
             return false;
         }
-        // A timeline from an earlier release has no notes.
+        // A timeline from an earlier release has no notes, so cluster id, time and revision decide.
         if self.descent.is_none() && self.catalog.chains.iter().any(|c| c.follows(other.last)) {
             return true;
         }
@@ -244,6 +249,7 @@ impl Line<'_> {
             let has_other_ended = is_other_stopped || self.running_time_ms() >= SILENCE_MS;
             return has_other_ended && !other.has_outlived(self);
         }
+        // An older timeline replaces a younger one only if a client has put a key in it after the younger one stopped.
         self.catalog.has_seen(other.id) && is_other_stopped && put_ms >= other.last.end().time_ms
     }
 

@@ -69,7 +69,8 @@ struct TempFile {
 }
 
 impl Replay {
-    /// Builds the state of a plan.
+    /// Builds the state of a plan: loads a base and applies the entries after it. If an object is damaged, it tries
+    /// another route to the same moment, and records the error in `skipped`.
     ///
     /// # Errors
     /// [`Error::Object`] and [`Error::Replay`] name the object that cannot be used. [`Error::Store`], [`Error::Local`],
@@ -136,6 +137,7 @@ impl Replay {
         on_progress: &dyn Fn(Stage),
     ) -> Result<i64, Error> {
         let backend = &self.stores().backend;
+        // Record the source in the snapshot, so that the restored cluster can note which timeline it descends from.
         if let Some((family, timeline)) = self.source {
             let source = RestoredFrom {
                 family,
@@ -163,7 +165,9 @@ impl Replay {
         Ok(revision)
     }
 
-    /// Builds the state at the end of a route. If a segment is damaged, `unfinished` keeps the state before it for the next route.
+    /// Builds the state at `moment` along a route. It continues from the state in `unfinished` if that has the same
+    /// base, and loads the base otherwise. If a segment is damaged, it leaves the state so far in `unfinished` for the
+    /// next route.
     pub(crate) fn follow(
         archive: &Archive,
         unfinished: &mut Option<Self>,
@@ -220,7 +224,7 @@ impl Replay {
             applied: Some(applied),
             ..Import::default()
         };
-        // As a pipeline, the options interrupt the import when the caller gives up.
+        // `ReplayOptions` implements `BatchPipeline`, and interrupts the import when `goes_on` returns false.
         let mut pipeline = options;
         match import_image_through(&image, &backend, import, &mut pipeline) {
             Err(_) if !(options.goes_on)() => return Err(Error::GivenUp),
@@ -240,7 +244,7 @@ impl Replay {
         })
     }
 
-    /// Applies the further entries of a route, up to a moment.
+    /// Applies the entries of a route that this state does not have yet, up to `moment`.
     fn advance(
         &mut self,
         archive: &Archive,
@@ -257,6 +261,7 @@ impl Replay {
             for (edge, segment) in batch.iter().zip(archive.read_segments(&batch)) {
                 let mut entries = segment?.entries;
                 entries.retain(|committed| committed.entry.index > self.index());
+                // The applier compares a digest only if the entry has one.
                 if !options.checks_digests {
                     entries.iter_mut().for_each(|entry| entry.digest = None);
                 }
@@ -285,6 +290,7 @@ impl Replay {
                 return Ok(());
             }
             let (batch, remaining) = entries.split_at(count);
+            // The time 0 only dates login tokens, which are not stored.
             self.applier.apply(0, batch)?;
             entries = remaining;
         }
@@ -308,6 +314,7 @@ impl ReplayOptions<'_> {
 }
 
 impl BatchPipeline for ReplayOptions<'_> {
+    /// Passes each batch of rows from `read` to `write`, and fails with `Interrupted` once `goes_on` returns false.
     fn carry(
         &mut self,
         read: &mut (dyn FnMut() -> Result<Option<Vec<TableRow>>, ImageError> + Send),
@@ -325,7 +332,7 @@ impl BatchPipeline for ReplayOptions<'_> {
     }
 }
 
-/// Unpacks a base into a file.
+/// Unpacks a base into the file `to`, reporting its progress. Returns the metadata of the base.
 fn download(
     archive: &Archive,
     base: Start,

@@ -3,7 +3,8 @@ use super::search::{Route, Search};
 use crate::{Archive, Catalog, Error, Fault, Name, Plan, Scope, Target};
 
 impl Catalog {
-    /// Checks the plan for the newest moment, as [`Plan::check`] does. Without keys, it checks only the listing of an encrypted archive.
+    /// Checks the plan for the newest moment, as [`Plan::check`] does, and returns the errors of the damaged objects
+    /// that a restore would avoid. Without keys, it checks only the listing of an encrypted archive.
     ///
     /// # Errors
     /// The error with which the restore would fail.
@@ -43,9 +44,12 @@ impl Plan<'_> {
         Ok(skipped)
     }
 
-    /// Returns the result of `attempt` for the best route that works, and the errors of the better ones.
+    /// Returns the result of `attempt` for the best route that works, and the errors of the better ones. A route is a
+    /// base and the segments from there to the planned moment.
     ///
-    /// Two kinds of bases have another state than their position implies: a suspect one, and one from before a salvage.
+    /// Two kinds of bases have a different state than their position implies. A suspect base, whose writer had
+    /// diverged, is skipped if `refuses_suspects`. A base from before a salvage, which changes data outside the log, is
+    /// always skipped.
     pub(crate) fn search<T>(
         &self,
         archive: &Archive,

@@ -59,6 +59,7 @@ pub(crate) struct Route {
 }
 
 impl Search {
+    /// Collects the bases and segments of all `timelines`. Where there is a choice, those of `preferred` are used.
     pub(crate) fn new(timelines: &[TimelineCatalog], preferred: Timeline) -> Self {
         let mut bases = Vec::new();
         let mut segments = Vec::new();
@@ -142,10 +143,12 @@ impl Search {
         Some(Route { base, segments })
     }
 
-    /// Returns the sort key of a base. The base with the lowest key is tried first.
+    /// Returns the sort key of a base. The base with the lowest key is tried first: one that is not suspect, then one
+    /// of the preferred timeline, then the newest.
     fn rank(&self, base: &Start, moment: Moment) -> impl Ord + use<> {
         let end = base.name.end;
-        // A base of the requested revision may have later entries, which have changed leases or users.
+        // A base that already has the requested revision may include later entries that changed only leases or users.
+        // So it sorts after the bases before that revision, and among such bases the oldest comes first.
         let is_late = matches!(moment, Moment::Revision(revision) if revision == end.revision);
         (
             base.is_suspect,

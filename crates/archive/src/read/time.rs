@@ -7,13 +7,16 @@ use crate::{Archive, Chain, Checkpoint, Error, SegmentName};
 #[derive(Clone, Copy)]
 pub(super) struct Found {
     pub(super) mark: TimeMark,
-    /// True if the next entries are late, although they have not changed the revision.
+    /// True if the next entries have late marks, and so may precede the time too, but have not changed the revision.
     pub(super) is_doubtful: bool,
     /// Earliest time that the next mark allows for its entries.
     pub(super) next_ms: Option<u64>,
 }
 
-/// Finds the entry for a time that is not before the first base.
+/// Finds the last entry of a chain that was applied at or before `time_ms`.
+///
+/// A mark records when an entry was applied. A late mark gives only an upper bound, so its entries may have been
+/// applied before `time_ms` although the mark is after it.
 ///
 /// # Errors
 /// [`Error::TimeUnknown`] if the cluster may have had a higher revision than that entry's.
@@ -78,7 +81,8 @@ fn read_later_marks(
     let mut summary = LaterMarks::default();
     for (at, (name, _)) in segments.iter().enumerate().skip(first_later) {
         let mut marks = archive.read_segment(chain.timeline, *name)?.marks;
-        // The mark of one writer does not date the entries that another one has left without a mark.
+        // At a junction the segments may change to another writer. If the previous segment ends with unmarked entries,
+        // the first mark of the new writer does not tell when they were applied, so it counts as late.
         let may_change_writer = at > 0 && chain.junctions.contains(&name.from);
         if may_change_writer && let Some(first) = marks.first_mut() {
             let (previous_name, _) = segments[at - 1];

@@ -44,6 +44,8 @@ pub fn verify(
 ) -> Result<Verified, Error> {
     let timeline = catalog.timeline;
     let mut search = Search::new(std::slice::from_ref(catalog), timeline);
+    // The search starts without bases. `compare` adds each after loading it, so a base is replayed from earlier ones
+    // only.
     let bases = std::mem::take(&mut search.bases);
     let mut verifier = Verifier {
         archive,
@@ -66,6 +68,7 @@ pub fn verify(
             verifier.record_damage(archive.read_segment(timeline, *name))?;
         }
     }
+    // The remaining objects were not needed for a replay, so only their checksums are verified.
     let suspects = catalog.bases.iter().filter(|base| catalog.is_suspect(base));
     for base in suspects.chain(catalog.damaged.iter().map(|(base, _)| base)) {
         verifier.record_damage(archive.check(timeline, Name::Base(*base)))?;
@@ -75,7 +78,7 @@ pub fn verify(
     }
     let mut result = verifier.result;
     if result.problems.iter().any(is_missing) {
-        // The writer may have deleted them meanwhile, because they have expired.
+        // The writer may have deleted expired objects meanwhile. If the expiry marker has moved, start over.
         let reloaded = TimelineCatalog::load(archive, catalog.timeline)?;
         if reloaded.oldest_index() > catalog.oldest_index() {
             return verify(archive, &reloaded, options);
@@ -90,7 +93,8 @@ pub fn verify(
 }
 
 impl Verifier<'_> {
-    /// Loads a base, and compares it with the replay from an earlier one.
+    /// Loads a base, compares it with the replay from an earlier one, and records the outcome in `result`. A base that
+    /// loads becomes a starting point for later replays.
     fn compare(&mut self, base: Start) -> Result<(), Error> {
         let replayed = self.replay_to(base.name.end.position)?;
         self.loaded = self.record_damage(Replay::load(self.archive, base, self.options))?;
@@ -111,7 +115,8 @@ impl Verifier<'_> {
         Ok(())
     }
 
-    /// Returns the state at a position, or `None` if intact objects do not reach it.
+    /// Returns the state at a position, or `None` if intact objects do not reach it. Reuses the last loaded base if it
+    /// can. Records the replayed entries and segments, and the damaged objects that it has met.
     fn replay_to(&mut self, position: Position) -> Result<Option<Replay>, Error> {
         let goal = Goal::at(position);
         let mut state = self.loaded.take();
@@ -153,10 +158,11 @@ fn is_missing(error: &Error) -> bool {
     }
 }
 
-/// Returns the first part in which two states differ.
+/// Returns the name of the first part in which two states differ, or `None` if they match.
 fn difference(replayed: &Stores, base: &Stores) -> Option<String> {
     let hash = |stores: &Stores| stores.kv.reader().hash_kv(0).ok();
-    // After a compaction at revision 0, only the member that has applied it responds with the hash of that compaction.
+    // After a compaction at revision 0, the member that applied it returns the stored hash of that compaction, while a
+    // state loaded from a base does not. The hashes cannot be compared then.
     let has_same_hash = match (hash(replayed), hash(base)) {
         (Some(of_replay), Some(of_base)) => of_replay == of_base || of_replay.hash_revision == 0,
         _ => false,

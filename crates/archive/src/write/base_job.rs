@@ -47,7 +47,8 @@ impl BaseJob {
         }
     }
 
-    /// Uploads the base, reads it back, and then notes its size as verified.
+    /// Uploads the base, reads it back, and then writes a `Note::Verified` with its stored size. Calls `pause` after
+    /// each step, and gives up if it returns false.
     fn store(self, pause: &mut dyn FnMut() -> bool) -> Result<(), Error> {
         let given_up = || SourceError::Failed("the base snapshot was canceled".to_owned());
         let applied = self.snapshot.txn.applied();
@@ -58,6 +59,7 @@ impl BaseJob {
             member_id: self.member_id,
             salvage_mark: self.snapshot.salvage_mark,
         };
+        // The upload needs the size of the bbolt image in advance, so a first pass over the database computes it.
         let mut sizer = BboltSizer::new(self.snapshot.txn);
         while sizer.step()? {
             if !pause() {

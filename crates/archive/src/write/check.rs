@@ -56,9 +56,9 @@ pub(super) struct Checks {
     sizes: BTreeMap<SegmentName, u64>,
     /// Last index of the segment that the last check has read.
     read_index: u64,
-    /// Other timelines that are noted as they are.
+    /// Other timelines about which this one needs no further note.
     settled: BTreeSet<Timeline>,
-    /// True if these are all.
+    /// True if all other timelines are in `settled`.
     are_settled: bool,
     /// Notes about other timelines at the last check.
     notes_of_others: Vec<Note>,
@@ -92,7 +92,7 @@ impl Checks {
     }
 
     /// Compares the listed sizes of a route's segments with the remembered ones, and reads some segments whose size is not
-    /// remembered. Returns true if there were none of those.
+    /// remembered. Fails if a segment is damaged. Returns true if all sizes were already remembered.
     fn examine(&mut self, archive: &Archive, segments: &[Edge]) -> Result<bool, Error> {
         for edge in segments {
             if let Some(&stored_bytes) = self.sizes.get(&edge.name)
@@ -118,7 +118,8 @@ impl Checks {
         Ok(newly_checked.is_empty())
     }
 
-    /// Takes the notes of the own timeline. If the store has lost one about another timeline, none is settled any more.
+    /// Remembers the own timeline's notes about other timelines. If the store has lost one since the last check, all
+    /// other timelines are examined again.
     fn compare_notes(&mut self, notes: &[Note]) {
         if !self.notes_of_others.iter().all(|note| notes.contains(note)) {
             self.unsettle();
@@ -151,7 +152,8 @@ impl Doubts {
 }
 
 impl Check<'_> {
-    /// Checks the chain from `base` to the session's end. Returns the reason for a new base, if there is one.
+    /// Checks the chain from `base` to the session's end. Returns the reason for a new base, if there is one. It also
+    /// brings the timeline's notes up to date, and determines whether a restore must name this timeline.
     ///
     /// `looks_around` is true for the rarer, full check, which also reads the base's metadata and notes the other timelines.
     pub(super) fn run(
@@ -190,7 +192,8 @@ impl Check<'_> {
         }
     }
 
-    /// Notes the other timelines that are not settled.
+    /// Writes the notes that relate this timeline to the other ones that are not settled yet, and records if all now
+    /// are.
     fn settle_others(
         &mut self,
         catalog: &TimelineCatalog,
@@ -218,7 +221,8 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// Returns true if a restore of the newest moment chooses another history, or none, because of other timelines.
+    /// Returns true if a restore of the newest moment must name this timeline. That is so if, because of other
+    /// timelines, the default choice fails or is a history that lacks the session's end.
     fn needs_name(&self) -> Result<bool, Error> {
         let Session {
             timeline,
@@ -291,7 +295,7 @@ impl Check<'_> {
             _ => false,
         };
         let outdated = catalog.notes.iter().copied().filter(is_outdated);
-        // In a store that refuses deletions, later notes and segments outweigh them.
+        // The error is ignored: if the store refuses deletions, later notes and segments supersede the outdated notes.
         let _ = archive.delete(timeline, outdated.map(Name::Note));
         Ok(())
     }
@@ -371,7 +375,8 @@ impl Check<'_> {
         Ok(bases.filter(|base| !catalog.is_suspect(base)).collect())
     }
 
-    /// Returns the reason to replace the session's base, if there is one. With `reads_base` it also compares its settings and its key.
+    /// Returns the reason to replace the session's base, if there is one. With `reads_base` it also compares the base's
+    /// apply settings with the member's, and on a session's first check its key with the current encryption key.
     fn check_base(
         &self,
         catalog: &TimelineCatalog,
@@ -416,6 +421,7 @@ impl Check<'_> {
         let from = checks
             .end
             .filter(|end| checks.short_checks > 0 && is_after_base(end));
+        // A short check treats the previous end as if it were a base, so that only the later segments are listed.
         let start = BaseName {
             end: from.unwrap_or(base.end),
             ..base
@@ -427,6 +433,7 @@ impl Check<'_> {
             Ok((is_known, route.segments.len()))
         };
         let Some((is_known, count)) = search.run(&Goal::at(end.position), examine)? else {
+            // No route reaches the end. Report a damaged segment if there was one, or else how far the chain reaches.
             if let Some(error) = search.skipped.into_iter().next() {
                 return Err(error);
             }
@@ -434,6 +441,7 @@ impl Check<'_> {
             let reached = ends.rfind(|reached| reached.position.index < end.position.index);
             return Ok(Some(Finding::Missing(reached.unwrap_or(start.end))));
         };
+        // While there are segments that had not been read before, the next check begins at the base again.
         checks.short_checks = match from {
             _ if !is_known => 0,
             Some(_) => checks.short_checks - 1,

@@ -9,7 +9,11 @@ use crate::{
     TimelineCatalog,
 };
 
-/// Notes the descent of a timeline that begins with `snapshot`, unless it has one.
+/// Returns the descent of a timeline that begins with `snapshot`. If it has no such note yet, one is written.
+///
+/// The parent is the newest earlier timeline with the member's own history, or else the timeline from which the state
+/// was restored. Without a parent, the timeline joins the family of an earlier one whose data it may have, or begins
+/// its own.
 pub(super) fn note_descent(
     archive: &Archive,
     source: &mut dyn Source,
@@ -43,7 +47,8 @@ pub(super) fn note_descent(
         if has_family || catalog.bases.is_empty() {
             continue;
         }
-        // A copy or an ordinary snapshot comes from some moment of that cluster.
+        // A copied data directory shares a lineage branch with its source. A cluster that was restored from an ordinary
+        // snapshot is assumed to come from the earlier one with its id. The moment is unknown, so there is no parent.
         let branch = catalog.descent().map_or(0, |descent| descent.branch);
         let shares_branch = branch != 0 && lineage.has_part(branch);
         if shares_branch || lineage.is_restored() {
@@ -55,7 +60,8 @@ pub(super) fn note_descent(
     Ok(descent)
 }
 
-/// Notes that a writer ends after the entry at `index`, and which timelines it has outlived.
+/// Notes that the writer has shut down after the entry at `index`. Before that, it updates the notes about the other
+/// timelines, which show the later ones that this cluster has outlived.
 pub(super) fn note_stop(
     archive: &Archive,
     source: &mut dyn Source,
@@ -112,8 +118,8 @@ pub(super) fn note_others(
     Ok(settled.len() == others.len())
 }
 
-/// Returns the last index of another timeline with the member's cluster id, if it has nothing but the member's own history. That
-/// index is 0 if it has no base. `is_later` is true if it has begun after the member's timeline.
+/// Returns the last index of another timeline with the member's cluster id if it has only the member's own history, and
+/// otherwise `None`. That index is 0 if it has no base. `is_later` is true if it has begun after the member's timeline.
 fn end_if_same_history(
     archive: &Archive,
     source: &mut dyn Source,
@@ -138,8 +144,8 @@ fn end_if_same_history(
     Ok(is_same_history.then_some(end_index))
 }
 
-/// Returns the furthest end of any object in a timeline with a base. The segments of a second writer may pass the newest base
-/// without ending there, so the listing begins at the base before it.
+/// Returns the furthest end of any object in a timeline, or `None` if it has no base. The segments of a second writer
+/// may pass the newest base without ending there, so the listing begins at the base before it.
 fn furthest_end(archive: &Archive, catalog: &TimelineCatalog) -> Result<Option<Checkpoint>, Error> {
     let Some(base) = catalog.bases.last() else {
         return Ok(None);
@@ -149,7 +155,7 @@ fn furthest_end(archive: &Archive, catalog: &TimelineCatalog) -> Result<Option<C
         Name::Segment(segment) => Some(segment.end),
         _ => None,
     });
-    // Of equal ends, one with an anchor can be proved.
+    // Among ends at the same index, prefer one with an anchor, because only that can be compared with the log.
     let rank = |end: &Checkpoint| (end.position.index, end.anchor);
     Ok(ends.chain([base.end]).max_by_key(rank))
 }

@@ -82,7 +82,8 @@ impl Election {
         others.filter(|other| other.archive == own.archive)
     }
 
-    /// Returns true if the member with the report `own` rehearses. That is preferably not the writer, whose keys and state it tests.
+    /// Returns true if the member with the report `own` is the one to rehearse restores. A member that does not write
+    /// is preferred, so that the rehearsal is an independent test of the writer's keys and state.
     pub fn may_rehearse(&self, own: &Report) -> bool {
         let is_able = |report: &Report| report.rehearses && report.leader != 0;
         let rank = |report: &Report| (report.is_writing, report.rank());
@@ -91,6 +92,9 @@ impl Election {
     }
 
     /// Returns the duty of the member with the report `own`. `is_alone` is true if its cluster has no other member.
+    ///
+    /// A writer continues until a better member is available. Any other member takes over once it has the best rank and
+    /// no healthy writer exists. This also drops the reports of silent members, and updates `defers`.
     pub fn decide(&mut self, now_ms: u64, own: &Report, log: LogSpan, is_alone: bool) -> Duty {
         self.others
             .retain(|_, (at_ms, _)| now_ms.saturating_sub(*at_ms) < SILENCE_MS);
@@ -103,7 +107,7 @@ impl Election {
         let writes = if own.is_writing {
             let has_better_writer = writers().any(|writer| writer.rank() < own.rank());
             let has_fitter_member = others.iter().any(|other| other.fitness() < own.fitness());
-            // A base is not given up only to spare the leader.
+            // A writer does not abandon a running base upload merely because it is the Raft leader.
             let may_yield = own.has_failed || own.leader == 0 || !own.is_busy;
             let steps_down = has_better_writer || (may_yield && has_fitter_member);
             !steps_down
@@ -122,7 +126,7 @@ impl Election {
         if writes {
             return Duty::Write;
         }
-        // A member with another leader may belong to another history with the same ids.
+        // Only writers with the same leader count: any other may belong to a different history with the same ids.
         let peers = writers().filter(|writer| writer.leader == own.leader);
         let ends = peers.filter_map(|writer| writer.archived);
         Duty::StandBy(ends.max_by_key(|archived| archived.end.position.index))

@@ -20,9 +20,11 @@ pub(super) struct Window {
     pub(super) proof_ms: u64,
 }
 
-/// Deletes all objects before the last base that is older than the retention window and not suspect. It verifies that base first.
+/// Deletes all objects before the last base that is older than the retention window and not suspect. It verifies that
+/// base first. Deletes nothing if the timeline has forked, that is, if its chains do not follow one another.
 ///
-/// `own` is the caller's newest base. The window ends at an earlier base, so a clock that has just jumped deletes nothing.
+/// `own` is the caller's newest base. The window is measured back from a base at least `proof_ms` older than that, so a
+/// clock that has just jumped forward deletes nothing.
 pub(super) fn expire(
     archive: &Archive,
     timeline: Timeline,
@@ -49,7 +51,8 @@ pub(super) fn expire(
         return Ok(Expiry::Deleted(0));
     };
     if !bases().any(|base| *base == own) {
-        // A second writer of this history is ahead, and deletes in its turn.
+        // The caller's base is on no chain that was kept: a second writer of this history is ahead, and does the
+        // deletion.
         return Ok(Expiry::Deleted(0));
     }
     let index = oldest_kept.end.position.index;
@@ -58,7 +61,8 @@ pub(super) fn expire(
         .collect();
     if !expired.is_empty() {
         archive.check(timeline, Name::Base(*oldest_kept))?;
-        // The mark comes first, so that readers do not miss what is half deleted.
+        // The expiry marker is written first, so that readers ignore these objects instead of reporting some as
+        // missing.
         let mark = Name::Oldest(index, archive.is_encrypted());
         archive.put(&timeline.path(mark), &[], &[])?;
         archive.delete(timeline, expired.iter().copied())?;

@@ -30,6 +30,8 @@ pub(super) struct Session {
 }
 
 impl Session {
+    /// Begins a session that appends after `end`. `tail` has the newest base of the timeline, and is `None` if the
+    /// session must store its own base first.
     pub(super) fn new(timeline: Timeline, end: Checkpoint, tail: Option<Tail>) -> Self {
         Self {
             timeline,
@@ -46,7 +48,8 @@ impl Session {
         }
     }
 
-    /// Continues the timeline of a former writer. Its last segment may have been full before its next mark.
+    /// Continues the timeline of a former writer. If its last segment filled up before the mark of its last entries,
+    /// these have no time in the archive, so the session records its first mark as late.
     pub(super) fn after(timeline: Timeline, tail: Tail, source: &dyn Source) -> Self {
         let end = tail.end;
         let is_missing_in_archive = |dated: &DatedMark| {
@@ -78,8 +81,9 @@ impl Session {
         !self.builder.content().is_empty()
     }
 
-    /// Adds the entries up to `last` to the segment, or without it up to the newest mark. Returns true if the segment must be
-    /// stored before it takes more.
+    /// Adds the entries up to the index `last` to the segment, with their time marks. Without `last`, it adds them up
+    /// to the newest mark. Returns true if the segment must be stored before it takes more: it has reached
+    /// `segment_bytes`, or its upload has failed.
     pub(super) fn fill(
         &mut self,
         source: &mut dyn Source,
@@ -110,7 +114,8 @@ impl Session {
         Ok(false)
     }
 
-    /// Writes a [`Note::Written`] once a client has put a key after the revision in `awaits_put`.
+    /// Writes a [`Note::Written`] once a client has put a key after the revision in `awaits_put`. A restore takes that
+    /// note as evidence that clients use this timeline.
     pub(super) fn note_put(
         &mut self,
         archive: &Archive,
@@ -136,6 +141,7 @@ impl Session {
     /// Stores the segment, and begins the next one.
     pub(super) fn store(&mut self, archive: &Archive) -> Result<(), Error> {
         let name = self.builder.name(archive.is_encrypted());
+        // The flag stays set if the upload fails, so that the retry sends the same segment.
         self.is_sealed = true;
         let path = self.timeline.path(Name::Segment(name));
         let size_bytes = archive.put(&path, self.builder.metadata(), self.builder.content())?;

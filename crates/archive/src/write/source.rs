@@ -68,7 +68,8 @@ impl Snapshot {
         let failed = |error: quorate_backend::Error| SourceError::Failed(error.to_string());
         let mut revision = stores.reader.current_revision();
         let txn = stores.backend.read().map_err(failed)?;
-        // The transaction may include batches that were applied after the revision was read.
+        // The transaction may include batches that were applied after the revision was read, so advance to its last
+        // row.
         let newer = Revision::new(revision + 1, 0);
         let visited = txn.visit_heads(newer, Revision::MAX, |row, _, _, _| {
             revision = row.main;
@@ -82,7 +83,8 @@ impl Snapshot {
         })
     }
 
-    /// Returns true if it has a put after a revision.
+    /// Returns true if the state has a put, as opposed to only deletions, after `revision`. A read error counts as
+    /// false.
     pub(crate) fn has_put_after(&self, revision: i64) -> bool {
         let first = Revision::new(revision.saturating_add(1), 0);
         let mut has_put = false;

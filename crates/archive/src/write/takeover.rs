@@ -39,7 +39,9 @@ pub(super) struct Tail {
 
 /// Finds the place at which the writer continues, by the table in the header of this module.
 ///
-/// `known` is the timeline that the cluster has written last, and is tried first. Without `may_search`, no other one is continued.
+/// `known` is the timeline that the cluster has written last, and is tried first. Without `may_search`, no other one is
+/// continued. A timeline whose key is missing, or whose end the log can no longer prove, may be reported in `notices`.
+/// The id of a new timeline has the time in seconds in its upper half, and a random lower half.
 pub(super) fn find_start(
     archive: &Archive,
     source: &mut dyn Source,
@@ -115,8 +117,10 @@ fn is_of_earlier_copy(catalog: &TimelineCatalog, source: &dyn Source) -> bool {
     descent.branch != 0 && source.history().has_part(descent.branch)
 }
 
-/// Returns true if the member had another state at the end of a chain, whose base has `salvage_mark`. Digests alone would miss
-/// that: they may be unknown, and begin anew in each epoch.
+/// Returns true if the member's state at the end of `chain` differs from the archived one, although the entries match.
+///
+/// It compares the digests, and the member's salvage mark with `salvage_mark`, that of the chain's base if it was
+/// readable. Digests alone could miss a salvage, because they may be unknown and restart in each epoch.
 fn has_other_state(
     archive: &Archive,
     source: &mut dyn Source,
@@ -137,7 +141,7 @@ fn has_other_state(
     Ok(has_other_digest || has_other_mark)
 }
 
-/// Lists the end of a timeline. Returns `None` if it has no base.
+/// Returns the tail of a timeline, and the chain from its newest base to its end. Returns `None` if it has no base.
 fn read_tail(archive: &Archive, catalog: &TimelineCatalog) -> Result<Option<(Tail, Chain)>, Error> {
     let Some(&base) = catalog.bases.last() else {
         return Ok(None);
@@ -153,7 +157,8 @@ fn read_tail(archive: &Archive, catalog: &TimelineCatalog) -> Result<Option<(Tai
     Ok(Some((tail, chain)))
 }
 
-/// Returns the catalog of one base, and of the segments after it.
+/// Returns a catalog with only `base` and the segments after it. An empty object cannot be a segment, and counts as
+/// missing.
 pub(super) fn list_from(
     archive: &Archive,
     timeline: Timeline,
@@ -166,7 +171,8 @@ pub(super) fn list_from(
     Ok(TimelineCatalog::of_names(timeline, names))
 }
 
-/// Returns true if the member's own entries lead to the position of `end`. It hashes them from the anchor on.
+/// Returns true if the member's own entries lead to the position of `end`. It hashes them from the anchor on, which is
+/// the last entry with a request.
 ///
 /// Fails with [`SourceError::Gone`] if that cannot be decided, because `end` has no anchor or the log no longer has it.
 pub(super) fn is_in_log(source: &mut dyn Source, end: Checkpoint) -> Result<bool, SourceError> {

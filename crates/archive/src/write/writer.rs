@@ -91,8 +91,9 @@ impl Writer {
         }
     }
 
-    /// Does the next piece of work, with at most one segment. `now_ms` is the time of a monotonic clock. The caller runs a
-    /// returned job, and passes its outcome to [`Self::finish_base`].
+    /// Does the next piece of work, with at most one segment. `now_ms` is the time of a monotonic clock. The caller
+    /// runs a returned job, and passes its outcome to [`Self::finish_base`]. A failed request is reported as a notice
+    /// and retried later.
     pub fn step(&mut self, now_ms: u64, duty: Duty, source: &mut dyn Source) -> Option<BaseJob> {
         let result = match duty {
             Duty::StandBy(archived) => self.stand_by(now_ms, archived, source).map(|()| None),
@@ -121,20 +122,22 @@ impl Writer {
         self.due.segment = 0;
     }
 
-    /// Takes in the report of a member with this archive, which may be this one.
+    /// Handles the report of a member with this archive, which may be this one. A newly reported divergence or failed
+    /// rehearsal makes a full check due at once.
     pub fn hear(&mut self, report: &Report) {
         let has_new_doubts = self.doubts.hear(report);
         if has_new_doubts {
             self.due.idle_check = 0;
         }
-        // A second writer may extend another timeline.
+        // A second writer may extend another timeline, so the next check must examine the other timelines again.
         let is_rival = report.is_writing && report.member_id != self.options.member_id;
         if is_rival && let Some(session) = &mut self.session {
             session.checks.unsettle();
         }
     }
 
-    /// Notes that the member is stopped, if it writes and has stored all that it has read.
+    /// Ends the session at shutdown. If the member writes and has stored all that it has read, it notes the clean stop
+    /// in the archive.
     ///
     /// # Errors
     /// [`Error::Store`].
@@ -153,7 +156,9 @@ impl Writer {
         )
     }
 
-    /// Takes in the outcome of the job.
+    /// Handles the outcome of a base job. After a failure it schedules a retry with exponential backoff. After a
+    /// success it adopts the base, and reports the deletion of expired objects. Ignores a job for a timeline that it no
+    /// longer writes.
     pub fn finish_base(&mut self, now_ms: u64, outcome: BaseOutcome) {
         let timeline = outcome.timeline;
         let name = outcome.name;
@@ -258,6 +263,7 @@ impl Writer {
                 false => Ok(None),
             };
         };
+        // A base is also needed after a failed upload, or after a check has found a problem.
         let must_replace_base =
             session.base.is_some() && (self.base_failures > 0 || self.finding.is_some());
         let wants_base = must_replace_base || is_base_due(session, &self.options, source);
@@ -272,10 +278,12 @@ impl Writer {
             self.leave(timeline, "its times are out of order or in the future");
             return Ok(None);
         }
+        // With nothing left to store, no request is failing any more.
         if !session.has_entries() {
             self.has_failed = false;
         }
-        // Without a base nothing can be restored, so segments only keep the log short.
+        // Nothing can be restored before the first base exists, so until then only full segments are stored, which lets
+        // the member release its log.
         let is_due =
             session.base.is_some() && (next_base_index.is_some() || now_ms >= self.due.segment);
         if session.has_entries() && (is_full || is_due) {
@@ -306,6 +314,7 @@ impl Writer {
             self.may_search,
             &mut self.notices,
         )?;
+        // A new session makes a full check as soon as it has a base.
         self.due.idle_check = 0;
         let (timeline, tail) = match start {
             Start::Base(timeline, tail) => (timeline, tail),
@@ -328,6 +337,7 @@ impl Writer {
         let mut session = Session::new(timeline, name.end, None);
         let is_new_timeline = tail.is_none();
         if is_new_timeline {
+            // The notes of a new timeline record its source cluster, its ancestry and the first put of a client.
             if let Some(id) = self.options.source_id {
                 archive.put_note(timeline, Note::Shadows(id))?;
             }
@@ -342,7 +352,7 @@ impl Writer {
         Ok(Some(self.job(now_ms, timeline, name, snapshot)))
     }
 
-    /// Returns the job for the next base, once the segments reach it.
+    /// Returns the job for the snapshot in `next_base`, once the stored segments end exactly at its index.
     fn begin_next_base(&mut self, now_ms: u64, source: &dyn Source) -> Option<BaseJob> {
         let session = self.session.as_mut()?;
         let timeline = session.timeline;
@@ -412,7 +422,10 @@ impl Writer {
         }
     }
 
-    /// Checks the archive if that is due, unless a base will replace what it would find.
+    /// Checks the archive if that is due, and records any finding, which causes a new base. If the newest moment cannot
+    /// be restored, it also moves `archived` back and adds a notice.
+    ///
+    /// No check is made while an unusable object is already known, because the next base replaces it.
     fn check(&mut self, now_ms: u64, source: &mut dyn Source) -> Result<(), Error> {
         if self.is_unusable() {
             return Ok(());
@@ -424,6 +437,7 @@ impl Writer {
             return Ok(());
         };
         let timeline = session.timeline;
+        // The rarer, full check also examines the other timelines.
         let looks_around = now_ms >= self.due.idle_check;
         let has_new_segments = !session.checks.has_reached(session.end);
         let is_due = looks_around || (has_new_segments && now_ms >= self.due.check);
@@ -448,6 +462,7 @@ impl Writer {
                 return Ok(());
             }
             Some(Finding::Missing(end)) => {
+                // The next takeover stores again the entries that the log still has.
                 self.session = None;
                 self.next_base = None;
                 let reason = "its newest base snapshot or a later segment is missing or truncated";
@@ -469,6 +484,7 @@ impl Writer {
         matches!(self.finding, Some((Finding::Unusable(_), _)))
     }
 
+    /// Abandons a timeline. The next takeover continues no existing timeline, and so begins a new one.
     fn leave(&mut self, timeline: Timeline, reason: &'static str) {
         self.session = None;
         self.next_base = None;

@@ -41,7 +41,8 @@ impl Directory {
         Self { root, usage }
     }
 
-    /// Calls `visit` with name and metadata of the entries of a directory that sort after `after`.
+    /// Calls `visit` with name and metadata of the entries of a directory that sort after `after`. A missing directory
+    /// is empty. The root is checked before and after, so that an unmounted share is an error and not an empty listing.
     fn visit(
         &self,
         dir: &str,
@@ -69,6 +70,8 @@ impl Directory {
 }
 
 impl Store for Directory {
+    /// Begins an upload into a temporary file in `UNFINISHED_DIR`, which `finish` renames to `name`. Also removes the
+    /// temporary files that a crash has left there.
     fn create(&self, name: &str, _: u64) -> Result<Box<dyn Upload + '_>, StoreError> {
         let path = self.root.join(name);
         let dir = Path::new(name).parent().unwrap_or(Path::new(""));
@@ -89,6 +92,7 @@ impl Store for Directory {
         let path = self.root.join(name);
         self.root.check()?;
         let file = ignore_missing(File::open(&path)).map_err(failed("open", &path))?;
+        // If the share was unmounted meanwhile, that must be reported instead of a missing object.
         self.root.check()?;
         Ok(Box::new(file.ok_or(StoreError::NotFound)?))
     }
@@ -121,6 +125,7 @@ impl Store for Directory {
 }
 
 impl Write for FileUpload<'_> {
+    /// Writes to the temporary file. Every `CHECK_STEP_BYTES`, it fails if the file system is running out of space.
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.allowed_bytes == 0 {
             let temporary_path = self.file.get_ref().path();
@@ -141,6 +146,8 @@ impl Write for FileUpload<'_> {
 }
 
 impl Upload for FileUpload<'_> {
+    /// Syncs the temporary file, renames it to the object's name, and syncs the directory. Fails if the root has been
+    /// unmounted, because the object may then be on the wrong file system.
     fn finish(self: Box<Self>) -> Result<(), StoreError> {
         let Self {
             file, path, store, ..

@@ -87,6 +87,7 @@ struct Stream {
 }
 
 impl Http {
+    /// Creates a client with a connection pool. Credentials in the URL of `proxy` are sent as basic authorization.
     pub(crate) fn new(
         tls: ClientTls,
         proxy: Option<Uri>,
@@ -168,6 +169,8 @@ impl Body for Upload {
     type Data = Bytes;
     type Error = HttpError;
 
+    /// Returns the next piece of at most `UPLOAD_PIECE_BYTES`, and signals `progress`, which restarts the stall
+    /// timeout.
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -193,7 +196,7 @@ impl Body for Upload {
     }
 }
 
-/// Returns the next bytes of a body, or `None` at its end.
+/// Returns the next bytes of a body, or `None` at its end. Fails if nothing arrives within `silence`.
 pub(crate) async fn next_piece(
     body: &mut Incoming,
     silence: Duration,
@@ -211,7 +214,8 @@ pub(crate) async fn next_piece(
     Ok(Some(frame.into_data().unwrap_or_default()))
 }
 
-/// Reads the whole body of a response that is no object.
+/// Reads the whole body of a response that is not an object, such as a listing or an error. Fails if it exceeds
+/// `DOCUMENT_BYTES_MAX`, or if the server sends nothing for `silence`.
 pub(crate) async fn read_document(
     response: Response<Incoming>,
     silence: Duration,
@@ -241,7 +245,8 @@ impl Connector {
             None => self.dialer.call(url.clone()).await?,
             Some((proxy, _)) if is_proxied => self.dialer.call(proxy).await?,
             Some((proxy, authorization)) => {
-                // The dial below reuses this answer if the resolver is slow.
+                // Resolve the proxy first, so that a slow lookup does not count against the timeout of the tunnel. The
+                // dial below reuses this answer if the resolver is slow.
                 self.dialer.tcp.resolve(&address_of(&proxy)).await?;
                 let mut tunnel = Tunnel::new(proxy, self.dialer.clone());
                 if let Some(authorization) = authorization {

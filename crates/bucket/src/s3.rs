@@ -62,7 +62,8 @@ struct Reader<'a> {
 }
 
 impl S3 {
-    /// Creates the store, without sending a request. `variable` returns the value of an environment variable.
+    /// Creates the store, without sending a request. `variable` returns the value of an environment variable, and
+    /// `patience` has the timeouts and retries. Missing credentials are not an error here, but fail every later call.
     pub(crate) fn new(
         settings: &Settings,
         bucket: &str,
@@ -95,7 +96,7 @@ impl S3 {
         path.into()
     }
 
-    /// Runs a call until it ends, takes longer than `timeout`, or is cancelled.
+    /// Blocks on `call` until it ends, takes longer than `timeout`, or is cancelled through `usage`.
     fn run<T>(
         &self,
         timeout: Duration,
@@ -176,6 +177,7 @@ impl Store for S3 {
         }))
     }
 
+    /// Downloads up to `REQUESTS_MAX` objects at once. Returns one result for each name, in the same order.
     fn read_all(&self, names: &[String]) -> Vec<Result<Bytes, StoreError>> {
         let client = match self.client() {
             Ok(client) => client,
@@ -190,7 +192,7 @@ impl Store for S3 {
             let object = self.run(CALL_TIMEOUT, objects.try_next());
             let object = object.map(Option::unwrap_or_default);
             match object.map_err(|failure| self.read_failed(key, &failure)) {
-                // Each remaining download would wait as long for the same server, so all get this error.
+                // The remaining downloads would probably wait for the same server and fail too, so all get this error.
                 Err(error @ StoreError::Failed(_)) => {
                     results.resize(keys.len(), Err(error));
                     break;

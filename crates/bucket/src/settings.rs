@@ -42,8 +42,8 @@ pub struct Settings {
 pub struct SettingsError(pub(crate) String);
 
 impl Settings {
-    /// Checks the settings, reads the files that they name, and returns the archive. Sends no request. `variable` returns the
-    /// value of an environment variable.
+    /// Checks the settings, reads the files that they name, and returns the archive with the request counters of its
+    /// store. Sends no request. `variable` returns the value of an environment variable.
     ///
     /// # Errors
     /// A setting is malformed, or a file cannot be used.
@@ -96,7 +96,7 @@ pub(crate) fn given(path: &Path) -> Option<&Path> {
     Some(path).filter(|path| !path.as_os_str().is_empty())
 }
 
-/// Parses the URL of a server. `what` is its name in the error.
+/// Parses the URL of a server: HTTP or HTTPS, without a query or a fragment. `what` is its name in the error.
 pub(crate) fn server_url(text: &str, what: &str) -> Result<Uri, SettingsError> {
     let is_valid = |url: &Uri| {
         let authority = url.authority().map_or("", |authority| authority.as_str());
@@ -119,6 +119,7 @@ pub(crate) fn is_plain(text: &str) -> bool {
     text.starts_with(|c: char| c.is_ascii_alphanumeric()) && text.chars().all(is_plain)
 }
 
+/// Splits the part of an S3 URL after `s3://` into the bucket and the prefix. Rejects credentials, a port and a query.
 fn bucket_and_prefix(text: &str) -> Result<(&str, &str), SettingsError> {
     let (bucket, prefix) = text.split_once('/').unwrap_or((text, ""));
     if !is_plain(bucket) || prefix.contains(['?', '#', '@']) {

@@ -32,8 +32,9 @@ struct Seen {
 }
 
 impl Root {
-    /// Records the current mount of the directory, because a member may make its first call much later, when it takes over from
-    /// another. That check runs on its own thread, and is awaited for at most [`FIRST_LOOK_MAX`].
+    /// Checks the directory at `path` once to record its mount, because a member may make its first call much later,
+    /// when it takes over as the writer. The check runs on its own thread, and is awaited for at most
+    /// [`FIRST_LOOK_MAX`].
     pub(super) fn open(path: PathBuf) -> Arc<Self> {
         let seen = Mutex::default();
         let root = Arc::new(Self { path, seen });
@@ -52,7 +53,8 @@ impl Root {
         self.path.join(name)
     }
 
-    /// Fails if the directory has existed, and is now missing or on another mount.
+    /// Fails if the directory has existed, and is now missing or on another mount. Otherwise records its current
+    /// identity.
     pub(super) fn check(&self) -> Result<(), StoreError> {
         let gone = |what: &str| {
             let path = self.path.display();
@@ -61,7 +63,7 @@ impl Root {
             )))
         };
         let previous = self.seen().clone();
-        // With the dot, a file in its place is an error.
+        // Appending `.` makes the call fail if the path is a file instead of a directory.
         let metadata = ignore_missing(fs::metadata(self.path.join(".")));
         let Some(metadata) = metadata.map_err(failed("open", &self.path))? else {
             return match previous {

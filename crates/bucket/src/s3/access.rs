@@ -55,7 +55,9 @@ struct CredentialClient {
     silence: Duration,
 }
 
-/// Builds the access to a bucket from the settings and the environment. A source of credentials has `silence` to respond.
+/// Builds the access to a bucket from the settings and the environment. Credentials come from static keys, or else a
+/// web identity, or else the instance. `silence` is the timeout for dialing, and for a source of credentials to
+/// respond.
 ///
 /// The outer error is an invalid setting. The inner one means that there are no credentials, and is returned by every later call.
 pub(super) fn read(
@@ -99,7 +101,7 @@ pub(super) fn read(
     } else {
         return Ok(Err(StoreError::Failed(NO_CREDENTIALS.to_owned())));
     };
-    // The request that needs the credentials is repeated as a whole.
+    // `object_store` must not retry, because our client retries the whole request that needs the credentials.
     let retry = RetryConfig {
         max_retries: 0,
         ..RetryConfig::default()
@@ -163,6 +165,7 @@ impl HttpConnector for CredentialClient {
 
 #[async_trait::async_trait]
 impl HttpService for CredentialClient {
+    /// Sends a request for credentials, and reads the whole response. An error status becomes a `Failure`.
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let failed = |failure| HttpError::new(HttpErrorKind::Unknown, failure);
         let response = self
@@ -189,6 +192,7 @@ fn check_printable(name: &str, value: &str) -> Result<(), SettingsError> {
     checked.ok_or_else(|| error(format!("{name} contains a space or a special character")))
 }
 
+/// Parses the URL of an endpoint, if one is given. `what` names its flag or variable in errors.
 fn endpoint_url(text: Option<String>, what: &str) -> Result<Option<Url>, SettingsError> {
     let Some(text) = text else {
         return Ok(None);
@@ -196,11 +200,13 @@ fn endpoint_url(text: Option<String>, what: &str) -> Result<Option<Url>, Setting
     if text.contains('@') {
         return Err(error(format!("{what} must not contain credentials")));
     }
+    // This call only validates the text.
     server_url(&text, what)?;
     let url = Url::parse(&text).map_err(|e| error(format!("{what}: {e}")))?;
     Ok(Some(url))
 }
 
+/// Parses `--backup-proxy`. An empty text means no proxy.
 fn proxy_url(text: &str) -> Result<Option<Uri>, SettingsError> {
     if text.is_empty() {
         return Ok(None);

@@ -4,7 +4,8 @@ use url::{Host, Url};
 use crate::SettingsError;
 use crate::settings::error;
 
-/// Returns the URL of a bucket. `endpoint` is `None` for Amazon's server.
+/// Returns the URL of a bucket. `endpoint` is `None` for Amazon's server. The bucket's name becomes the first label of
+/// the host name if `is_virtual_hosted`, and the last part of the path otherwise.
 pub(super) fn bucket_url(
     endpoint: Option<&Url>,
     region: &str,
@@ -33,7 +34,8 @@ pub(super) fn sts_url(endpoints: [Option<&Url>; 2], region: &str) -> Result<Url,
     other.cloned().map_or_else(|| amazon_url("sts", region), Ok)
 }
 
-/// Returns true if a request for `key` may follow a redirect: it keeps its meaning, its TLS, and the operator of the server.
+/// Returns true if a request for `key` may follow a redirect. The target must have the same key and query, keep TLS,
+/// have no credentials in its URL, and be the same host, a subdomain of it, or another endpoint of Amazon S3.
 pub(super) fn may_follow(from: &Url, to: &Url, key: &str) -> bool {
     let is_same_operator = match (from.host(), to.host()) {
         (Some(Host::Domain(old)), Some(Host::Domain(new))) => {

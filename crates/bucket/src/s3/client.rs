@@ -33,7 +33,7 @@ const REDIRECTS_MAX: usize = 3;
 pub(super) struct Client {
     access: Access,
     patience: Patience,
-    /// True once a response was in the words of S3.
+    /// True once the server has sent a valid S3 response, which shows that the address is right.
     has_answered: AtomicBool,
 }
 
@@ -49,6 +49,7 @@ pub(super) struct Request {
 }
 
 impl Request {
+    /// Creates a request for the object `key`, or for the bucket itself if `key` is empty.
     pub(super) fn new(method: Method, key: &str) -> Self {
         let slash = if key.is_empty() { "" } else { "/" };
         Self {
@@ -102,7 +103,8 @@ impl Client {
         }
     }
 
-    /// Returns a request that creates an object, with the headers for the server's encryption.
+    /// Returns a request that creates an object. With a KMS key, it has the headers for server-side encryption
+    /// (SSE-KMS).
     pub(super) fn creation(&self, method: Method, key: &str) -> Request {
         let request = Request::new(method, key);
         match self.access.kms_key.as_str() {
@@ -126,7 +128,8 @@ impl Client {
         self.repeat(attempt).await
     }
 
-    /// Repeats `attempt` until it succeeds, fails for good, or has reached the limits.
+    /// Retries `attempt` until it succeeds, fails permanently, or has reached the limits. A success sets
+    /// `has_answered`, so that later requests use the limits for a server that is known to work.
     pub(super) async fn repeat<T>(
         &self,
         attempt: impl AsyncFn() -> Result<T, Failure>,
@@ -180,8 +183,10 @@ impl Client {
         read_document(response, self.limits().silence).await
     }
 
-    /// Returns the failure for a response without a status of success. `location` is the target of a redirect.
+    /// Returns the failure for a response without a status of success, with advice if the region or the endpoint is
+    /// wrong. `location` is the target of a redirect.
     fn failure(&self, response: &Response<Vec<u8>>, location: Option<Url>) -> Failure {
+        // Even an S3 error document shows that the address leads to an S3 server.
         if Document::of(response).is_some() {
             self.has_answered.store(true, Ordering::Relaxed);
         }
@@ -213,6 +218,7 @@ impl Client {
             Failure::Transient(why) => Failure::Transient(format!("cannot get credentials: {why}")),
             why => Failure::Final(format!("cannot get credentials: {why}")),
         })?;
+        // `object_store` panics on a value that does not fit into a header.
         let is_token_printable = credential.token.as_deref().is_none_or(is_printable);
         if !is_printable(&credential.key_id) || !is_token_printable {
             return Err(Failure::Final("the credentials are malformed".to_owned()));

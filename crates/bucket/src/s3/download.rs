@@ -28,6 +28,7 @@ struct Body {
 }
 
 impl<'a> Download<'a> {
+    /// Requests the object `key`, with retries, and returns once the head of the response has arrived.
     pub(super) async fn open(client: &'a Client, key: &str) -> Result<Self, Failure> {
         let request = Request::new(Method::GET, key);
         let attempt = async || Body::of(client.send(&request).await?, 0);
@@ -41,6 +42,7 @@ impl<'a> Download<'a> {
 
     /// Returns the next bytes, at least one, or `None` at the end of the object. After a transient failure it resumes the download.
     pub(super) async fn next_piece(&mut self) -> Result<Option<Bytes>, Failure> {
+        // The retry window begins at the first failure, not at the start of the read.
         let mut attempts = None;
         let mut result = self.receive().await;
         while let Err(failure) = result {
@@ -59,13 +61,13 @@ impl<'a> Download<'a> {
         Ok(bytes.into())
     }
 
-    /// Returns the next new bytes of the current response, or `None` at the end of the object.
+    /// Returns the next bytes of the current response that were not returned yet, or `None` at the end of the object.
     async fn receive(&mut self) -> Result<Option<Bytes>, Failure> {
         while self.done_bytes < self.body.size_bytes {
             let piece = next_piece(&mut self.body.pieces, self.client.limits().silence).await?;
             let truncated = || Failure::Transient("the response is truncated".to_owned());
             let mut piece = piece.ok_or_else(truncated)?;
-            // A server that ignores the range sends the known bytes again.
+            // A server that ignores the range header sends the object from its start, so the known bytes are skipped.
             let bytes_to_skip =
                 usize::try_from(self.done_bytes - self.body.offset).unwrap_or(usize::MAX);
             self.body.offset += piece.len() as u64;
@@ -95,7 +97,8 @@ impl<'a> Download<'a> {
 }
 
 impl Body {
-    /// Takes a response to the request for the bytes from `start` on.
+    /// Accepts a response to the request for the bytes from `start` on. It may begin earlier, but not later, and must
+    /// have the object's size and entity tag.
     fn of(response: Response<Incoming>, start: u64) -> Result<Self, Failure> {
         let status = response.status();
         let unexpected = || not_understood(status);
@@ -111,7 +114,7 @@ impl Body {
         };
         let (offset, size_bytes) = offset_and_size.ok_or_else(unexpected)?;
         let entity_tag = header(&response, ETAG).ok_or_else(unexpected)?.to_owned();
-        // The page of a proxy would pass for a damaged object.
+        // An HTML page from a proxy must not be taken for the object, which would then seem damaged.
         let is_html = header(&response, CONTENT_TYPE).is_some_and(|kind| kind.contains("html"));
         if offset > start || is_html {
             return Err(unexpected());

@@ -29,6 +29,8 @@ enum Next {
 }
 
 impl<'a> Listing<'a> {
+    /// Begins a listing of the names below `prefix` that sort after `after`. With `groups`, each subdirectory is
+    /// reported as one name.
     pub(super) fn new(client: &'a Client, prefix: &'a str, after: &str, groups: bool) -> Self {
         Self {
             client,
@@ -85,6 +87,7 @@ impl<'a> Listing<'a> {
     }
 
     /// Returns the objects and directories of a page that sort after `self.after`, without the prefix, and with their sizes.
+    /// The names are filtered here too, because some servers ignore `start-after`.
     fn wanted_names(&self, page: &Page) -> Result<Vec<(String, u64)>, Failure> {
         let objects = page
             .contents
@@ -112,6 +115,7 @@ impl<'a> Listing<'a> {
         let may_continue = self.pages < PAGES_MAX;
 
         let token = &page.next_continuation_token;
+        // A server that returns the token that it was sent would be asked for the same page forever.
         let is_token_old = matches!(&self.next, Next::Token(sent) if sent == token);
         if may_continue && !token.is_empty() && !is_token_old {
             self.next = Next::Token(token.clone());

@@ -65,7 +65,8 @@ impl Attempts {
         }
     }
 
-    /// Waits until the next attempt is due, or returns the failure if there is none.
+    /// Sleeps with exponential backoff until the next attempt is due. Returns `failure` instead if it is not transient,
+    /// or if the limits allow no further attempt.
     pub(super) async fn pause(&mut self, limits: Limits, failure: Failure) -> Result<(), Failure> {
         if !matches!(failure, Failure::Transient(_))
             || self.repetitions >= limits.repetitions_max

@@ -106,8 +106,8 @@ pub(super) fn stored(response: &Response<Vec<u8>>) -> Option<String> {
     header(response, ETAG).map(str::to_owned)
 }
 
-/// Returns the failure for a response that is not the expected one. It has only code and message of the body, because the rest
-/// may repeat the request, with its token.
+/// Returns the failure for an unexpected response, and classifies it as transient or final. Its text has only the code
+/// and the message of the S3 error, because the rest of the body may echo the request, including its session token.
 pub(super) fn refusal(response: &Response<Vec<u8>>) -> Failure {
     let status = response.status();
     let Some(Document::Error(cause) | Document::ErrorResponse { cause }) = Document::of(response)
@@ -118,14 +118,15 @@ pub(super) fn refusal(response: &Response<Vec<u8>>) -> Failure {
     let text = format!("the server returned {code}: {message}");
     match status.as_u16() {
         404 if code == "NoSuchKey" => Failure::NoSuchKey,
-        // Timeouts, throttling and server errors may pass, except for 501 Not Implemented.
+        // Timeouts, throttling and server errors are transient, except for 501 Not Implemented.
         408 | 429 | 500 | 502.. => Failure::Transient(text),
         _ if TRANSIENT_CODES.contains(&code.as_str()) => Failure::Transient(text),
         _ => Failure::Final(text),
     }
 }
 
-/// Returns the failure for a response that is not in the words of S3. A proxy may send such while its server restarts.
+/// Returns the failure for a response that is not a valid S3 response. A proxy may send one, even with status 2xx or
+/// 404, while its server restarts, so those statuses count as transient too.
 pub(super) fn not_understood(status: StatusCode) -> Failure {
     let text = format!("unexpected response with status {status}");
     match status.as_u16() {

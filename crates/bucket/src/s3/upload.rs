@@ -34,6 +34,7 @@ pub(super) struct S3Upload<'a> {
 }
 
 impl<'a> S3Upload<'a> {
+    /// Begins an upload of about `size_bytes`, from which the part size is chosen. Sends no request yet.
     pub(super) fn new(store: &'a S3, client: &'a Client, key: String, size_bytes: u64) -> Self {
         let part_bytes = (size_bytes / PARTS).clamp(PART_BYTES_MIN, PART_BYTES_MAX);
         Self {
@@ -48,7 +49,8 @@ impl<'a> S3Upload<'a> {
         }
     }
 
-    /// Sends a request of this upload. After one has failed, all later ones fail with its error.
+    /// Sends a request of this upload, with retries. `understand` parses the expected response. After one request has
+    /// failed, all later ones fail with its error, so that an object with missing bytes never appears.
     fn call<T>(
         &mut self,
         request: &Request,
@@ -112,12 +114,15 @@ impl<'a> S3Upload<'a> {
             Document::CompleteMultipartUploadResult {} => Some(()),
             _ => None,
         })?;
+        // Without an id, `drop` does not abort the upload.
         self.id = None;
         Ok(())
     }
 }
 
 impl Write for S3Upload<'_> {
+    /// Buffers bytes up to the part size. A full buffer is sent only when more bytes follow, so that an object of a
+    /// single part takes one request.
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.buffer.len() == self.part_bytes {
             self.send_part()?;
@@ -133,6 +138,8 @@ impl Write for S3Upload<'_> {
 }
 
 impl Upload for S3Upload<'_> {
+    /// Sends the last part and completes a multipart upload. If no part was sent, stores the buffer with a single
+    /// `PUT`.
     fn finish(mut self: Box<Self>) -> Result<(), StoreError> {
         if let Some(id) = self.id.clone() {
             self.send_part()?;
@@ -145,6 +152,7 @@ impl Upload for S3Upload<'_> {
 }
 
 impl Drop for S3Upload<'_> {
+    /// Aborts a multipart upload that was not completed.
     fn drop(&mut self) {
         // If this fails too, the parts stay until a lifecycle rule of the bucket removes them.
         if let Some(id) = &self.id {

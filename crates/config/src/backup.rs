@@ -161,7 +161,8 @@ impl Config {
     }
 }
 
-/// Parses a duration of Go, which may begin with whole days, into nanoseconds. `none` is 0.
+/// Parses a duration of Go, which may begin with whole days as in `7d12h`, into nanoseconds. The word `none` gives 0.
+/// Returns `None` if the text is invalid or negative.
 pub(crate) fn parse_period(text: &str) -> Option<i64> {
     if text == "none" {
         return Some(0);

@@ -90,11 +90,13 @@ impl Mount {
         Some(Self { root, point, is_v2 })
     }
 
-    /// Returns the path of the process's group below the mounted one. `groups` is the text of `/proc/self/cgroup`.
+    /// Returns the path of the process's group below the mounted one, or `None` if it lies outside this mount. `groups`
+    /// is the text of `/proc/self/cgroup`, with lines of the form `ID:CONTROLLERS:PATH`.
     fn own_group<'a>(&self, groups: &'a str) -> Option<&'a Path> {
         let group = groups.lines().find_map(|line| {
             let (_hierarchy_id, fields) = line.split_once(':')?;
             let (controllers, path) = fields.split_once(':')?;
+            // The line of version 2 lists no controllers.
             let is_ours = if self.is_v2 {
                 controllers.is_empty()
             } else {
@@ -105,7 +107,8 @@ impl Mount {
         group.strip_prefix(&self.root).ok()
     }
 
-    /// Returns the lowest limit from the process's group up to the mounted one.
+    /// Returns the lowest memory limit in bytes, from the process's group up to the mounted one. `groups` is the text
+    /// of `/proc/self/cgroup`.
     fn memory_limit(&self, groups: &str) -> Option<u64> {
         let group = self.own_group(groups)?;
         let names: &[&str] = if self.is_v2 {
@@ -117,7 +120,9 @@ impl Mount {
         for folder in group.ancestors().map(|group| self.point.join(group)) {
             paths.extend(names.iter().map(|name| folder.join(name)));
         }
-        // Only the machine's root group has a release agent. It has no limit, and its statistics can take long.
+        // In version 1, `memory.stat` also has the limit of ancestors outside the mount. It is skipped for the
+        // machine's root group, recognized by its `release_agent` file, which has no limit and whose statistics are
+        // slow to read.
         let group_folder = self.point.join(group);
         if !self.is_v2 && !group_folder.join("release_agent").exists() {
             paths.push(group_folder.join("memory.stat"));
@@ -146,7 +151,8 @@ impl Mount {
 
 /// Returns the content of a file; empty if it cannot be read.
 pub(crate) fn read_text(path: &Path) -> String {
-    // The kernel's files report no size. With `fs::read`, each would be read in many small parts.
+    // The kernel's files report no size. With `fs::read`, each would be read in many small parts, so the buffer is
+    // allocated in advance. `take` hides the file's size hint from `read_to_end`.
     let mut bytes = Vec::with_capacity(4096);
     match File::open(path).and_then(|file| file.take(u64::MAX).read_to_end(&mut bytes)) {
         Ok(_) => String::from_utf8_lossy(&bytes).into_owned(),

@@ -170,7 +170,8 @@ impl FeatureGates {
         Ok(())
     }
 
-    /// Returns true if a gate was set, and that cannot have happened through `AllAlpha` or `AllBeta`.
+    /// Returns true if a gate was set by its own name. A gate that has the same value as the `AllAlpha` or `AllBeta` of
+    /// its stage may have been set through that, and so does not count.
     pub(crate) fn is_set_by_name(&self, name: &str) -> bool {
         let Some(state) = self.set.get(name) else {
             return false;

@@ -172,6 +172,7 @@ impl Kind {
                 let urls = Url::parse_list(text)?;
                 Value::List(urls.iter().map(Url::to_string).collect())
             }
+            // An empty default is an empty list. An empty text from the user is a list of one empty item.
             Kind::List if text.is_empty() && before.is_none() => Value::List(Vec::new()),
             Kind::List => Value::List(text.split(',').map(str::to_owned).collect()),
             Kind::Set if text.is_empty() && before.is_none() => Value::List(Vec::new()),

@@ -57,7 +57,8 @@ impl FlagSet {
         }
     }
 
-    /// Parses a command line without the name of the program. Source: Go `flag.FlagSet.Parse`.
+    /// Parses a command line without the name of the program, and sets its flags. Stops at `--help` or `-h`.
+    /// Source: Go `flag.FlagSet.Parse`.
     ///
     /// # Errors
     ///
@@ -119,6 +120,7 @@ impl FlagSet {
         // An invalid value is reported only at the end, because a shadowed variable takes precedence.
         let mut failure = Ok(());
         let unset: Vec<&'static str> = self.names_where(|setting| !setting.given);
+        // The variables of flags that are on the command line. As in etcd, setting both is an error.
         let shadowed: Vec<String> = self
             .names_where(|setting| setting.given)
             .into_iter()
@@ -139,6 +141,7 @@ impl FlagSet {
                         .text("variable-name", key.as_str())
                         .text("variable-value", redact::redact(name, text)),
                 ),
+                // etcd 3.7 ignores the variables of older versions, so an invalid value is only a warning.
                 Err(error) if flag_table::old().any(|old| old.name == name) => {
                     notices.push(crate::old_flags::unreadable(&format!("{key}: {error}")));
                 }
@@ -167,7 +170,7 @@ impl FlagSet {
         failure
     }
 
-    /// Returns the sorted names of the flags whose setting is wanted.
+    /// Returns the sorted names of the flags whose setting is wanted. Leaves out settings that only the file has.
     fn names_where(&self, wanted: impl Fn(&Setting) -> bool) -> Vec<&'static str> {
         self.settings
             .iter()

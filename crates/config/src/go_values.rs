@@ -27,12 +27,13 @@ pub(crate) fn parse_bool(text: &str) -> Result<bool, ScalarError> {
     quorate_go_std::parse_bool(text.as_bytes()).ok_or(ScalarError::Syntax)
 }
 
-/// Parses an unsigned integer with an optional base prefix. Source: Go `strconv.ParseUint(s, 0, 64)`.
+/// Parses an unsigned integer with an optional base prefix and underscores. Source: Go `strconv.ParseUint(s, 0, 64)`.
 pub(crate) fn parse_uint(text: &str) -> Result<u64, ScalarError> {
     if !underscores_are_placed_well(text) {
         return Err(ScalarError::Syntax);
     }
     let (base, digits) = split_base(text);
+    // A lone `0` is an octal prefix without digits, and is valid.
     if digits.is_empty() && text != "0" {
         return Err(ScalarError::Syntax);
     }

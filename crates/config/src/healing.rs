@@ -71,7 +71,7 @@ fn set_aside(flags: &FlagSet) -> Option<u64> {
     u64::from_str_radix(flags.text("set-aside"), 16).ok()
 }
 
-/// Rejects values that have no meaning.
+/// Rejects invalid values of the healing flags, and combinations of flags that contradict each other.
 pub(crate) fn check(flags: &FlagSet) -> Result<(), Error> {
     if !flags.text("set-aside").is_empty() && set_aside(flags).is_none() {
         let text = "--set-aside must be a lineage ID of 16 hexadecimal digits";
@@ -90,7 +90,7 @@ pub(crate) fn check(flags: &FlagSet) -> Result<(), Error> {
         let text = "set --initial-snapshot or --backup-restore, not both";
         return Err(Error::Invalid(text.to_owned()));
     }
-    // Only then do the members know that all of them are empty.
+    // Both flags act only if all members are empty, which the members find out only with `--rejoin`.
     if (has_snapshot || flags.bool("backup-guard")) && !options.rejoins {
         let text = "--initial-snapshot and --backup-guard require --rejoin";
         return Err(Error::Invalid(text.to_owned()));
@@ -98,18 +98,21 @@ pub(crate) fn check(flags: &FlagSet) -> Result<(), Error> {
     Ok(())
 }
 
-/// Checks that `--initial-cluster` is the only source of addresses, and lists this member.
+/// Checks the flags for `--update-peer-urls`: `--initial-cluster` must be the only source of addresses, and list this
+/// member.
 fn check_move(flags: &FlagSet) -> Result<(), String> {
     let excluded = ["join", "survivor", "force-new-cluster", "shadow-of"];
     if let Some(name) = excluded.into_iter().find(|name| !flags.is_default(name)) {
         return Err(format!("cannot be used with --{name}; remove one of them"));
     }
     let members = parse_members(flags.text("initial-cluster"))?;
+    // No advertised URLs are compared, so no host name is resolved and the deadline is unused.
     check_members(&members, flags.text("name"), None, Instant::now())
 }
 
 impl HealingOptions {
-    /// Reads the flags. `--survivor` and `--set-aside` imply `--rejoin`.
+    /// Reads the flags. `--survivor` and `--set-aside` imply `--rejoin`. Unless `--auto-promote` is given, a member
+    /// that joins or rejoins promotes itself, except as a read replica.
     pub(crate) fn from_flags(flags: &FlagSet) -> Self {
         let join = flags.urls("join").to_vec();
         let is_read_replica = flags.bool("read-replica");

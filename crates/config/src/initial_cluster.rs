@@ -60,6 +60,7 @@ impl Config {
         let members = parse_members(&self.initial_cluster).map_err(|error| {
             Error::Invalid(format!("error setting up initial cluster: {error}"))
         })?;
+        // As in etcd, the advertised URLs are compared only when a new cluster is bootstrapped.
         let advertised =
             (!self.joins_existing_cluster).then_some(&self.initial_advertise_peer_urls[..]);
         check_members(&members, &self.name, advertised, until).map_err(Error::Invalid)?;
@@ -72,6 +73,7 @@ impl Config {
 }
 
 /// Checks that no URL occurs twice, and that the member `name` is listed, with the `advertised` URLs if those are given.
+/// To compare those, it retries to resolve host names until `until`.
 ///
 /// # Errors
 /// Returns etcd's message.
@@ -102,6 +104,7 @@ pub fn check_members(
 }
 
 /// Checks that the `advertised` peer URLs of the member `name` have the same addresses as those `listed` for it in the initial cluster.
+/// Retries to resolve host names until `until`. The error names the URLs that one of the two lists lacks.
 fn check_advertised(
     name: &str,
     advertised: &[Url],

@@ -48,6 +48,7 @@ pub struct InsightOptions {
 }
 
 impl InsightOptions {
+    /// Reads and checks the flags of the audit log and of the console.
     pub(crate) fn from_flags(flags: &FlagSet) -> Result<Self, Error> {
         let level = match flags.text("audit-log-level") {
             "admin" => AuditLevel::Admin,

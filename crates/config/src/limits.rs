@@ -36,6 +36,7 @@ pub enum QuotaGuard {
 }
 
 impl LimitOptions {
+    /// Reads the flags. Fails for an unknown value of `--quota-guard`.
     pub(crate) fn from_flags(flags: &FlagSet) -> Result<Self, Error> {
         let guard = match flags.text("quota-guard") {
             "off" => QuotaGuard::Off,

@@ -87,7 +87,8 @@ impl Exit {
 
 /// Reads the configuration of this process. Source: etcd v3.7.1 server/etcdmain/config.go `parse`.
 ///
-/// `args` begins with the program's name.
+/// `args` begins with the program's name, and `variables` is the environment. For `--help`, `--version` and any error,
+/// it returns the output and the exit code instead of a configuration.
 pub fn load(
     args: impl IntoIterator<Item = OsString>,
     variables: impl IntoIterator<Item = (OsString, OsString)>,
@@ -126,6 +127,9 @@ pub fn load(
 }
 
 /// Returns the variables as text. Fails with the name of a variable that sets a flag, if its value is not valid UTF-8.
+///
+/// Other values are converted lossily. That includes the variables that etcd lacks and that switch no feature on,
+/// because another program may use the same names.
 fn to_text(
     flags: &FlagSet,
     variables: impl IntoIterator<Item = (OsString, OsString)>,
@@ -155,7 +159,8 @@ enum Outcome {
 }
 
 /// Sets the flags from the configuration file if there is one, and otherwise from the command line and the environment.
-/// Returns early for `--help` and `--version`, and fails on an unsupported architecture.
+/// Returns early for `--help` and `--version`, and fails on an unsupported architecture. `args` begins with the
+/// program's name.
 fn read(
     args: &[String],
     mut variables: Vec<(String, String)>,
@@ -170,7 +175,8 @@ fn read(
     if flags.bool("version") {
         return Ok(Outcome::Version);
     }
-    // A variable that is meant for something else must not keep a member from starting.
+    // `ETCD_CHECK` may be meant for another program. It must not turn on `--check`, which would exit instead of
+    // starting.
     variables.retain(|(key, _)| key != "ETCD_CHECK");
     let path = config_file_path(flags, &variables);
     if !path.is_empty() {
@@ -215,6 +221,8 @@ fn read_config_file(
 }
 
 /// Adds the environment variables to the flags of the command line. With discovery, clears the default initial cluster.
+///
+/// `ETCD_VERSION`, and unusable variables of flags that etcd lacks, are ignored with a warning in `notices`.
 fn read_variables(
     mut variables: Vec<(String, String)>,
     flags: &mut FlagSet,
@@ -238,6 +246,7 @@ fn read_variables(
         .iter()
         .any(|name| !flags.text(name).is_empty())
         || !flags.list("discovery-endpoints").is_empty();
+    // The default initial cluster would otherwise be rejected as a second way to find the cluster.
     if discovers && !flags.is_given("initial-cluster") {
         flags.put("initial-cluster", Value::Text(String::new()));
     }
@@ -274,7 +283,7 @@ fn check_architecture(variables: &[(String, String)]) -> Result<(), Error> {
 }
 
 /// Checks the flags and builds the configuration. On an error, returns the exit that logs it. `from_file` is true if
-/// the flags come from a configuration file.
+/// the flags come from a configuration file. `args` is the command line, which is only logged.
 fn build_config(
     args: &[String],
     flags: &mut FlagSet,
@@ -301,13 +310,14 @@ fn build_config(
 }
 
 /// Validates the flags, fills in derived defaults, and converts them to a `Config`. Sets `log` early, so that the
-/// caller can log a later error with these options.
+/// caller can log a later error with these options. `from_file` is true if the flags come from a configuration file.
 fn check(
     flags: &mut FlagSet,
     from_file: bool,
     log: &mut log::Options,
     notices: &mut Vec<Record>,
 ) -> Result<Config, Error> {
+    // Flags of older etcd versions are first translated to their successors, so that the checks see the final values.
     old_flags::translate(flags, notices)?;
     *log = log_options::read(flags)?;
     validate::check(flags, from_file, notices)?;
@@ -410,6 +420,7 @@ fn warn_about_unusual_values(flags: &FlagSet, notices: &mut Vec<Record>) {
                 .uint("recommended-request-bytes", RECOMMENDED_REQUEST_BYTES),
         );
     }
+    // Each row has a flag for which 0 means the default, and the message and field names of its log line.
     for (name, message, given_key, updated_key, default) in member_config::ZERO_IS_DEFAULT {
         if flags.uint(name) == 0 {
             notices.push(
@@ -465,6 +476,7 @@ fn exit_for_error(
         notices.push(Record::new(Level::Warn, "failed to verify flags").error(error));
     }
     let text = error.to_string();
+    // etcd logs an additional line for this error.
     if text == validate::UNSET_ADVERTISE_CLIENT_URLS {
         notices.push(
             Record::new(Level::Warn, "advertise client URLs are not set").text("error", text),

@@ -59,7 +59,7 @@ pub(crate) fn read(flags: &FlagSet) -> Result<Options, Error> {
     })
 }
 
-/// Reads the flags for the journal and for rotated files.
+/// Reads the flags for the systemd journal, and for the compression and the names of rotated files.
 pub(crate) fn read_output_options(flags: &FlagSet) -> Result<OutputOptions, Error> {
     let mut options = OutputOptions::default();
     let has_journal = flags.list("log-outputs") == [JOURNAL];
@@ -73,6 +73,7 @@ pub(crate) fn read_output_options(flags: &FlagSet) -> Result<OutputOptions, Erro
 }
 
 /// Converts the values of `log-outputs` into outputs: the standard error by default, and none if one is `/dev/null`.
+/// Files are rotated if `rotation` is given.
 fn read_outputs(texts: &[String], rotation: Option<&Rotation>) -> Result<Vec<Output>, Error> {
     if texts.is_empty() {
         return Ok(vec![Output::Stderr]);
@@ -83,7 +84,7 @@ fn read_outputs(texts: &[String], rotation: Option<&Rotation>) -> Result<Vec<Out
     let mut outputs = Vec::new();
     for text in texts {
         outputs.push(match text.as_str() {
-            // The standard error gets the lines that the journal does not take.
+            // The journal is set up separately. The standard error is its fallback, for lines that it does not accept.
             "default" | "stderr" | JOURNAL => Output::Stderr,
             "stdout" => Output::Stdout,
             "" => {
@@ -116,6 +117,7 @@ struct RotationSettings {
 }
 
 impl RotationSettings {
+    /// Parses the JSON of the flag. As in etcd, the error tells a value of the wrong type from malformed JSON.
     fn parse(text: &str) -> Result<Self, Error> {
         // Go ignores the case of keys.
         serde_json::from_str(&text.to_ascii_lowercase()).map_err(|error| {
@@ -138,6 +140,7 @@ fn read_rotation(outputs: &[String], settings: &str) -> Result<Rotation, Error> 
         .iter()
         .filter(|output| !matches!(output.as_str(), "default" | "stderr" | "stdout"))
         .count();
+    // As in etcd, a list without a file is rejected only if it has exactly one entry.
     if files > 1 || (files == 0 && outputs.len() == 1) {
         return invalid(
             "--log-outputs requires a single file path when --log-rotate-config-json is defined"

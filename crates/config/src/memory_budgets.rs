@@ -61,7 +61,8 @@ pub struct MemoryBudgets {
 }
 
 impl MemoryBudgets {
-    /// Divides `limit_bytes` for a member that takes requests of up to `request_bytes`.
+    /// Divides the memory limit `limit_bytes` into budgets, for a member that accepts requests of up to
+    /// `request_bytes`.
     pub fn new(limit_bytes: u64, request_bytes: usize) -> Self {
         let limit = usize::try_from(limit_bytes)
             .unwrap_or(usize::MAX)
@@ -69,7 +70,8 @@ impl MemoryBudgets {
         // A budget is the limit divided by `divisor`, but at most `most_mib` MiB.
         let share =
             |divisor: usize, most_mib: usize| (limit / divisor).min(most_mib.saturating_mul(MIB));
-        // These budgets drop what does not fit, so they must hold some requests of the largest size.
+        // Data that exceeds one of these budgets is dropped, so each must hold at least four requests of the largest
+        // size.
         let for_requests = |bytes: usize| bytes.max(request_bytes.saturating_mul(4));
         Self {
             fixed_limit: NonZeroU64::new(limit_bytes),
@@ -91,7 +93,8 @@ impl MemoryBudgets {
         }
     }
 
-    /// Derives the value cache from another limit than the other budgets.
+    /// Recomputes only the value cache's budget from `limit_bytes`, the limit of resident memory. `fixed_limit` is the
+    /// limit that the operator has set, if any.
     pub(crate) fn with_resident_limit(
         self,
         limit_bytes: u64,

@@ -50,7 +50,8 @@ impl MemoryGauge {
         }
     }
 
-    /// Reads the limits and the use of memory again.
+    /// Measures the memory limit and the free memory. The limit is the lowest of the configured one, the control
+    /// group's and the machine's memory. Under memory pressure, only what the group already uses counts as usable.
     pub fn measure(&mut self) -> Memory {
         let meminfo = read_text(&self.proc.join("meminfo"));
         let groups = self.groups.present();
@@ -87,12 +88,13 @@ impl MemoryGauge {
 }
 
 impl Memory {
-    /// Returns the capacity until the next measurement for the cache of values, which now has `cache_bytes`.
+    /// Returns the capacity in bytes of the value cache until the next measurement. `cache_bytes` is its current size.
     #[must_use]
     pub fn cache_capacity(&self, cache_bytes: u64) -> u64 {
         let budgets = MemoryBudgets::new(self.usable_bytes, 0);
         let floor_bytes = budgets.cache as u64;
-        // It leaves as much free memory as it takes, but a small cache stays however short memory is.
+        // The cache and the free memory get equal halves of their sum. The floor keeps a small cache even if memory is
+        // short.
         let limit_by_free_memory = cache_bytes.midpoint(self.free_bytes.max(floor_bytes));
         // It grows in steps, because the limit may fall before the next measurement.
         let limit_by_growth = 2 * cache_bytes + floor_bytes;

@@ -29,6 +29,7 @@ pub(crate) enum Successor {
     None(&'static str),
 }
 
+/// Returns an old flag whose default is the zero value of its type.
 const fn old(name: &'static str, kind: Kind, successor: Successor) -> OldFlag {
     let default = match kind {
         Kind::Bool => "false",
@@ -128,7 +129,8 @@ pub(crate) fn has_only_v2_discovery(flags: &FlagSet) -> bool {
         && flags.list("discovery-endpoints").is_empty()
 }
 
-/// Rejects the modes of the v2 proxy. A member in its place would serve an empty store to the clients of a cluster.
+/// Rejects the modes of the v2 proxy. If a member started instead, it would serve an empty store to the proxy's
+/// clients.
 fn check_proxy(mode: &str) -> Result<(), Error> {
     match mode {
         "on" | "readonly" => Err(Error::Invalid(format!(
@@ -151,7 +153,8 @@ struct Replacement {
 }
 
 impl OldFlag {
-    /// Gives the value of this flag to its successor, unless that is set too. Returns the warning.
+    /// Copies the value of this flag to its successor, unless that is set too. Returns the warning to log, which names
+    /// the successor, or says why the flag has no effect.
     fn translate(&self, flags: &mut FlagSet) -> Record {
         let name = self.flag.name;
         let value = flags.value(name).clone();
@@ -167,7 +170,8 @@ impl OldFlag {
             Successor::DebugLevel => Replacement {
                 flag: "log-level",
                 usage: "--log-level=debug".to_owned(),
-                // etcd 3.4 obeys `debug` also beside the level `info`, which its sample file sets.
+                // Only a level other than the default counts: etcd 3.4 obeys `debug` even with the level `info`, which
+                // its sample file sets.
                 is_already_set: !flags.is_default("log-level"),
                 value: flags.bool(name).then(|| Value::Text("debug".to_owned())),
             },
@@ -238,7 +242,8 @@ fn translate_values(flags: &mut FlagSet) -> Vec<String> {
     }
     if flags.text("auto-compaction-mode").is_empty() {
         flags.put("auto-compaction-mode", Value::Text("periodic".to_owned()));
-        // Source: etcd v3.5.37 server/embed/etcd.go `parseCompactionRetention`. Clients may rely on that history.
+        // With an empty mode, etcd 3.5 does not compact if the retention is a plain number, and clients may rely on
+        // that history. Source: etcd v3.5.37 server/embed/etcd.go `parseCompactionRetention`.
         let retention = flags.text("auto-compaction-retention");
         let meaning = if retention.parse::<u64>().is_ok() {
             flags.put("auto-compaction-retention", Value::Text("0".to_owned()));

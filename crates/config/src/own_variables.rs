@@ -26,7 +26,8 @@ const FEATURES: [(&[&str], &[&str]); 6] = [
     ),
 ];
 
-/// Removes each variable that would be an error by itself, unless its feature is switched on. `given` has the command line.
+/// Removes each variable of a flag that etcd lacks if it would be an error by itself, unless its feature is switched
+/// on. Adds a warning to `notices` for each. `given` has the flags of the command line.
 pub(crate) fn remove_unusable(
     variables: &mut Vec<(String, String)>,
     given: &FlagSet,
@@ -94,7 +95,7 @@ fn is_switch_on(name: &str, given: &FlagSet, variables: &[(String, String)]) -> 
     !flags.is_default(name)
 }
 
-/// Checks a value as the only setting of a member.
+/// Checks `text` as the value of `flag`, with all other flags at their defaults. An empty text leaves the flag unset.
 fn check_alone(flag: &'static Flag, text: &str) -> Result<(), Error> {
     let mut flags = FlagSet::new();
     if !text.is_empty() {

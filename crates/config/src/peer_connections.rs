@@ -77,8 +77,9 @@ pub(crate) fn copy_from_args(args: &FlagSet, flags: &mut FlagSet) {
     }
 }
 
-/// Raises the timeouts of peers to their minimum, unless there is a configuration file. Logs that, and the local address that
-/// the feature gate `SetMemberLocalAddr` selects.
+/// Raises the Raft read and write timeouts to their minimum, unless the flags are `from_file`, a configuration file.
+/// Adds log lines about that to `notices`, and about the local address that the feature gate `SetMemberLocalAddr`
+/// selects.
 ///
 /// Source: etcd v3.7.1 server/etcdmain/config.go `configFromCmdLine`.
 pub(crate) fn raise_timeouts_and_log(

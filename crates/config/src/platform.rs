@@ -47,6 +47,7 @@ impl fmt::Debug for Password {
 }
 
 impl PlatformOptions {
+    /// Reads the flags. The password file takes precedence over the password.
     pub(crate) fn from_flags(flags: &FlagSet) -> Self {
         Self {
             version: match flags.text("reported-version") {

@@ -20,6 +20,7 @@ instead. The YAML key is the flag name without the leading dashes, unless the ta
 indicate nested sections.
 ";
 
+/// Returns the whole reference page in Markdown.
 fn page() -> String {
     let mut page = format!(
         "<!-- Generated from crates/config/src/flag_table.rs by `{COMMAND}`. -->\n{INTRODUCTION}"
@@ -38,8 +39,10 @@ fn page() -> String {
     page + &feature_gates() + &old_names()
 }
 
+/// Returns the table row of a flag: its name, variable, default and description.
 fn row(flag: &Flag) -> String {
     let variable = match flag.name {
+        // The variables of these two flags are ignored.
         "check" | "version" => String::new(),
         name => code(&variable_name(name)),
     };
@@ -73,6 +76,7 @@ fn feature_gates() -> String {
     section
 }
 
+/// Returns the section about deprecated flags and their replacements.
 fn old_names() -> String {
     let mut section = "\n## Deprecated flags\n\n\
         These flags from etcd 3.4 to 3.6 are accepted with a warning, as are their environment variables and YAML keys.\n\n\

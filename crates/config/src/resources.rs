@@ -36,7 +36,8 @@ impl Resources {
         let groups = ControlGroups::find(Path::new("/proc/self"));
         let (memory_bytes, memory_source) =
             flag_limit.unwrap_or_else(|| memory_of_environment(&groups, go_limit));
-        // The value cache takes the place of etcd's mapped database, which `GOMEMLIMIT` does not limit.
+        // The value cache takes the place of etcd's memory-mapped database, which `GOMEMLIMIT` does not limit. So its
+        // budget comes from a limit without that variable.
         let (resident_bytes, _) =
             flag_limit.unwrap_or_else(|| memory_of_environment(&groups, None));
         let go_max_procs = || env::var("GOMAXPROCS").ok()?.parse().ok();
@@ -53,7 +54,7 @@ impl Resources {
         }
     }
 
-    /// Logs the limits and the budgets.
+    /// Logs the limits and the budgets. Warns if the memory limit is so low that the minimum is used instead.
     pub fn log(&self) {
         let budgets = &self.budgets;
         tracing::info!(
@@ -89,7 +90,8 @@ fn system_processors() -> usize {
     thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// Returns the lowest limit of memory outside the configuration in bytes, with its source.
+/// Returns the lowest of the machine's memory, the cgroup limit and `go_limit` (from `GOMEMLIMIT`) in bytes, with the
+/// name of its source. A limit of 0 counts as not set.
 fn memory_of_environment(groups: &ControlGroups, go_limit: Option<u64>) -> (u64, &'static str) {
     let limits = [
         (proc_bytes("/proc/meminfo", "MemTotal:"), "machine"),

@@ -85,7 +85,8 @@ impl ShadowOptions {
     }
 }
 
-/// Returns the name and the password of the user on the source cluster, or `None` if neither is set.
+/// Returns the name and the password of the user on the source cluster, or `None` if neither is set. Fails unless the
+/// password comes from exactly one place: the password file, or `--shadow-user NAME:PASSWORD`.
 fn user(flags: &FlagSet) -> Result<Option<(String, Password)>, Error> {
     let user = flags.text("shadow-user");
     if let Some(file) = path(flags, "shadow-password-file") {

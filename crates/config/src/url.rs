@@ -43,8 +43,11 @@ impl Url {
             "http" => Scheme::Http,
             "https" => Scheme::Https,
             "unix" => Scheme::Unix,
+            // `parse_for_member` accepts only these four schemes.
             _ => Scheme::Unixs,
         };
+        // A socket may be written as `unix:name`, `unix://name` or `unix:///path`, which Go parses into different
+        // parts.
         let socket = format!("{}{}{}", url.opaque(), url.host(), url.path());
         let (host, port) = match scheme {
             Scheme::Http | Scheme::Https => split_host_port(url.host()).unwrap_or_default(),

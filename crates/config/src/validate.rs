@@ -31,11 +31,11 @@ pub(crate) fn check(
     check_urls(flags)?;
     check_bootstrap(flags)?;
     check_times(flags)?;
-    // A file that sets only the listeners keeps the default of the advertised URLs.
+    // As in etcd, only the command line must give advertised URLs with its listeners. A file keeps their default.
     if !from_file
         && flags.is_given("listen-client-urls")
         && !flags.is_given("advertise-client-urls")
-        // etcd 3.5 needs none if it may become a proxy.
+        // etcd 3.5 does not require them with v2 discovery, where the process may become a proxy.
         && !has_only_v2_discovery(flags)
     {
         return invalid(UNSET_ADVERTISE_CLIENT_URLS);

@@ -54,7 +54,8 @@ const ONE_OR_MANY: &[&str] = &[
 /// Keys of etcd whose flags take only some words. etcd reads any word from a file, and checks the first key later.
 const UNCHECKED_WORDS: &[&str] = &["initial-cluster-state", "discovery-fallback"];
 
-/// Sets flags from a configuration file. Source: etcd v3.7.1 server/embed/config.go `configFromFile`.
+/// Sets flags from the content of a configuration file, and adds warnings about ignored content to `notices`.
+/// Source: etcd v3.7.1 server/embed/config.go `configFromFile`.
 ///
 /// # Errors
 ///
@@ -148,6 +149,7 @@ fn check_fields(document: &Mapping) -> Result<(), Error> {
             Yaml::List(items) => !items.is_empty(),
             Yaml::Bool(_) | Yaml::Int(_) | Yaml::Float(_) | Yaml::Text(_) => true,
         };
+        // `CORS` equals its proper key `cors` when case is ignored, so that exact spelling is exempt.
         let field = GO_FIELD_NAMES
             .iter()
             .find(|(field, wanted)| field.eq_ignore_ascii_case(key) && key != wanted);
@@ -194,7 +196,7 @@ fn error_at(entry: &Entry, message: String) -> Error {
 }
 
 /// Returns the value that an entry of the file gives its flag, or `None` if it leaves the flag unchanged. It handles null and the
-/// exceptions for single keys, and leaves the rest to [`value_of`].
+/// exceptions for single keys, and leaves the rest to [`value_of`]. `path` is the entry's key, for errors.
 fn setting_of(
     flag: &Flag,
     path: &str,
@@ -202,6 +204,7 @@ fn setting_of(
     default: &Value,
 ) -> Result<Option<Value>, Error> {
     let value = match &entry.value {
+        // Null resets a list to its default, and leaves any other value unchanged.
         Yaml::Null if matches!(flag.kind, Kind::List | Kind::Set) => default.clone(),
         Yaml::Null => return Ok(None),
         // Without quotes, `on` and `off` are booleans.

@@ -51,7 +51,8 @@ struct OpenNode {
 }
 
 impl Document {
-    /// Parses a text up to the end of its first document. Source: go-yaml v2.4.3 decode.go `parser`.
+    /// Parses a text up to the end of its first document. Records in `unread_from` where any later content begins.
+    /// Source: go-yaml v2.4.3 decode.go `parser`.
     ///
     /// # Errors
     ///
@@ -103,6 +104,7 @@ impl Document {
             if let Some(anchor) = anchor {
                 anchors.insert(anchor, id);
             }
+            // A scalar or an alias is complete at once. A list or a mapping stays open until its end event.
             let is_whole = matches!(content, Content::Scalar { .. } | Content::Alias(_));
             document.nodes.push(Node { line, content });
             if is_whole {
@@ -128,6 +130,7 @@ impl Document {
         };
         match &mut self.nodes[parent.id].content {
             Content::List(items) => items.push(id),
+            // The nodes of a mapping alternate between key and value.
             Content::Mapping(pairs) => match parent.key.take() {
                 Some(key) => pairs.push((key, id)),
                 None => parent.key = Some(id),

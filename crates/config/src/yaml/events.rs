@@ -58,7 +58,8 @@ pub(super) struct Input {
 }
 
 impl Input {
-    /// Completes the last line of a text, and turns the first tag before a comma into a syntax error.
+    /// Avoids both panics: appends a missing final line break, and turns the first tag before a comma into a syntax
+    /// error.
     pub(super) fn new(original: &str) -> Self {
         let mut text = original.to_owned();
         let last_line = original
@@ -114,8 +115,10 @@ fn mask_possible_tags(text: &str) -> String {
     masked
 }
 
-/// Returns the position of the first tag that is directly followed by a comma. Only the parser knows whether a `!`
-/// begins a tag, so it gets a text in which each such `!` would be an error.
+/// Returns the byte offset of the first tag that is directly followed by a comma.
+///
+/// Only the parser knows whether a `!` begins a tag or is ordinary text. So each candidate is replaced with a character
+/// that is an error only at the start of a token, and the position of the parser's error reveals the tag.
 fn find_tag_before_comma(text: &str) -> Option<usize> {
     let masked = mask_possible_tags(text);
     if masked == text {
@@ -123,7 +126,7 @@ fn find_tag_before_comma(text: &str) -> Option<usize> {
     }
     let mut parser = parser(&masked);
     let mut depth = 0;
-    // A document is not read any deeper, and the parser takes quadratic time for that.
+    // Deeper documents are rejected anyway, and parsing them takes quadratic time.
     while depth <= DEPTH_MAX {
         match parser.parse().map(|event| event.data) {
             Ok(EventData::SequenceStart { .. } | EventData::MappingStart { .. }) => depth += 1,
@@ -175,7 +178,7 @@ impl<'a> Events<'a> {
                 plain_implicit,
                 ..
             } => {
-                // A block scalar must not get the line break that was appended.
+                // A block scalar at the end of the text must not include the line break that `Input::new` appended.
                 let is_at_end = event.end_mark.index == self.input.text.len() as u64;
                 if self.input.is_last_line_completed && is_at_end && value.ends_with('\n') {
                     value.pop();
@@ -196,12 +199,13 @@ impl<'a> Events<'a> {
         Ok(Event { line, kind })
     }
 
-    /// Converts an error of the parser. Its line is that of the problem, or else the beginning of the context.
+    /// Converts an error of the parser. It takes the line of the problem. If that is the first line, it takes the line
+    /// at which the enclosing construct (libyaml's context) begins.
     fn failure(&self, error: &libyaml_safer::Error) -> SyntaxError {
         let line = match (error.problem_mark(), error.context_mark()) {
             (Some(problem), Some(context)) if problem.line == 0 => context.line,
             (Some(problem), _) => problem.line,
-            // The error about a control character has no position.
+            // The error about a control character has no position, so count the lines before the first such character.
             (None, _) => {
                 let before = self.input.text.chars().take_while(|&c| is_allowed(c));
                 before.filter(|&c| c == '\n').count() as u64

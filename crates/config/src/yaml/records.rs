@@ -9,7 +9,7 @@ const MERGES_MAX: usize = 32;
 /// The fields of a mapping, each with its line, its name and its value.
 type Record = Vec<(u64, String, String)>;
 
-/// Reads the list under the only key of a file.
+/// Reads a YAML file that has only `key`, with a list of flat mappings. Returns one record for each list item.
 ///
 /// # Errors
 /// The line and the cause, if the file has another form.
@@ -99,7 +99,7 @@ fn resolved(document: &Document, id: NodeId) -> &Node {
     }
 }
 
-/// Returns the text of a scalar. An empty one counts only in quotes.
+/// Returns the text of a scalar. Returns `None` for a list, a mapping, or an empty value without quotes, which is null.
 fn text(document: &Document, id: NodeId) -> Option<&str> {
     match &resolved(document, id).content {
         Content::Scalar { text, is_plain, .. } if !(*is_plain && text.is_empty()) => Some(text),

@@ -7,7 +7,9 @@ use crate::go_values;
 /// Prefix of YAML's own tags.
 const TAG_PREFIX: &str = "tag:yaml.org,2002:";
 
-/// Returns the value of a scalar. Source: go-yaml v2.4.3 resolve.go `resolve`.
+/// Returns the value of a scalar. Its type comes from its `tag`, or else from its text if that is unquoted
+/// (`is_plain`).
+/// Source: go-yaml v2.4.3 resolve.go `resolve`.
 ///
 /// Differs from etcd: `!!binary` is rejected. etcd decodes it.
 ///
@@ -70,13 +72,14 @@ fn number(text: &str) -> Option<Value> {
     if let Ok(number) = go_values::parse_int(&plain) {
         return Some(Value::Int(number.into()));
     }
+    // Numbers above `i64::MAX` may still fit into a `u64`.
     if let Ok(number) = go_values::parse_uint(&plain) {
         return Some(Value::Int(number.into()));
     }
     float(&plain).map(Value::Float)
 }
 
-/// Parses digits with an optional fraction and exponent.
+/// Parses digits with an optional fraction and exponent. Rejects the words `inf` and `nan`, which Rust would accept.
 fn float(text: &str) -> Option<f64> {
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
     let is_float = unsigned.contains(|c: char| c.is_ascii_digit())

@@ -58,6 +58,7 @@ pub(super) fn warnings(document: &Mapping) -> Vec<Record> {
     warnings
 }
 
+/// Returns the warning about one unknown key, with the key or the flag that was probably meant.
 fn warning(unknown: &UnknownKey) -> Record {
     let key: String = unknown.path.chars().take(KEY_CHARS_MAX).collect();
     let record = Record::new(
@@ -81,7 +82,8 @@ fn known_paths() -> impl Iterator<Item = &'static str> {
         .chain(WITHOUT_A_FLAG.iter().copied())
 }
 
-/// Collects the unknown keys of a mapping. `above` is the path of the mapping. It ends with a dot unless it is empty.
+/// Adds the unknown keys of a mapping and of its known sections to `unknown`. `above` is the path of the mapping. It
+/// ends with a dot unless it is empty.
 fn collect(mapping: &Mapping, above: &str, unknown: &mut Vec<UnknownKey>) {
     for (key, entry) in mapping {
         let path = format!("{above}{key}");
@@ -174,8 +176,8 @@ fn normalize(name: &str) -> String {
     rest.strip_prefix("experimental").unwrap_or(rest).to_owned()
 }
 
-/// Returns the one of `paths` whose last key is closest to `key`. If all have too many typos, returns the only one that
-/// is a prefix or an extension of `key`.
+/// Returns the one of `paths` whose last key is closest to the normalized `key` by edit distance. If all have too many
+/// typos, returns the only one that is a prefix or an extension of `key`.
 fn nearest(key: &str, paths: impl Iterator<Item = &'static str>) -> Option<&'static str> {
     /// Letters that must agree if one name is only the beginning of the other.
     const BEGIN_MIN: usize = 5;

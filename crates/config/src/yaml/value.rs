@@ -47,8 +47,8 @@ impl Value {
     pub(super) fn as_integer(&self) -> Option<i128> {
         match self {
             Value::Int(number) => Some(*number),
-            // `to_string` prints no exponent, and the fewest digits that give the same number, so its text parses as an
-            // integer.
+            // Below 1e21, Go's JSON encoder prints a whole float as an integer, which etcd then accepts. `to_string`
+            // prints the same shortest digits, without an exponent.
             Value::Float(number) if number.fract() == 0.0 && number.abs() < 1e21 => {
                 number.to_string().parse().ok()
             }
@@ -86,7 +86,8 @@ struct Decoder<'a> {
 }
 
 impl Decoder<'_> {
-    /// Decodes a node with all its children, and resolves aliases. Rejects cycles and too deep nesting.
+    /// Decodes a node with all its children, and resolves aliases. Rejects cycles, too deep nesting, excessive
+    /// aliasing, and NaN and infinities, which etcd cannot convert to JSON.
     fn value(&mut self, id: NodeId) -> Result<Value, SyntaxError> {
         let document = self.document;
         let node = document.node(id);
@@ -134,7 +135,7 @@ impl Decoder<'_> {
         Ok(value)
     }
 
-    /// Adds pairs to a mapping. A later key replaces an earlier, equal one.
+    /// Decodes pairs into a mapping, and expands merge keys (`<<`). A later key replaces an earlier, equal one.
     fn fill(
         &mut self,
         pairs: &[(NodeId, NodeId)],
@@ -192,8 +193,8 @@ impl Decoder<'_> {
         }
     }
 
-    /// Returns a key as text, and fails if it is null, a list or a mapping. A number or a boolean keeps its spelling;
-    /// it is the name of no flag.
+    /// Returns a key as text, and fails if it is null, a list or a mapping. A number or a boolean keeps its original
+    /// spelling, which does no harm because no flag has such a name.
     fn key(&mut self, id: NodeId) -> Result<String, SyntaxError> {
         let mut node = self.document.node(id);
         if let Content::Alias(target) = node.content {

@@ -31,6 +31,7 @@ pub fn replace_atomic(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Result<
     disk.sync_dir(parent)
 }
 
+/// Returns the directory that holds `path`, which is `.` for a bare file name.
 fn parent_of(path: &Path) -> io::Result<&Path> {
     match path.parent() {
         Some(parent) if parent.as_os_str().is_empty() => Ok(Path::new(".")),

@@ -110,6 +110,7 @@ impl File for CopyOnWriteFile {
         Ok(self.changes.lock().len)
     }
 
+    /// Changes the length in memory only. Real bytes that are cut off stay hidden if the file grows again.
     fn set_len(&self, len: u64) -> io::Result<()> {
         let mut changes = self.changes.lock();
         changes.len = len;
@@ -142,6 +143,7 @@ impl File for CopyOnWriteFile {
         Ok(count)
     }
 
+    /// Writes into pages in memory. A page is copied from the real file when it is first written.
     fn write_all_at(&self, mut buf: &[u8], mut offset: u64) -> io::Result<()> {
         let mut changes = self.changes.lock();
         let real_len = changes.real_len;
@@ -183,6 +185,7 @@ impl File for CopyOnWriteFile {
         Ok(())
     }
 
+    /// Maps the real file if this handle has not changed it, and otherwise returns a copy with the changes.
     fn map(&self) -> io::Result<Mapped> {
         let (len, is_unmodified) = {
             let changes = self.changes.lock();

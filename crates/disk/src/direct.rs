@@ -83,7 +83,7 @@ impl DirectFile {
     }
 
     /// Writes `bufs` at any offset as whole blocks, through the aligned buffer. The bytes around them keep their
-    /// content.
+    /// content: a partly written first or last block is read from the file first, unless the buffer still has it.
     fn write(&self, buffer: &mut AlignedBuffer, bufs: &[&[u8]], offset: u64) -> io::Result<()> {
         let total: usize = bufs.iter().map(|buf| buf.len()).sum();
         let end = end_position(offset, total)?;
@@ -100,6 +100,7 @@ impl DirectFile {
         if first_is_complete && buffer.cached_block != Some(position) {
             self.read_block(buffer, 0, position)?;
         }
+        // The buffer is about to be overwritten. `write_tail` caches the new last block.
         buffer.cached_block = None;
         for buf in bufs {
             let mut remaining = *buf;
@@ -181,7 +182,8 @@ impl DirectFile {
         Ok(())
     }
 
-    /// Reads from `position` on until `into` is full or the file ends. Returns the number of bytes read.
+    /// Reads from `position` on until `into` is full or the file ends. Returns the number of bytes read. Turns direct
+    /// I/O off and continues if the system rejects it.
     fn read_blocks(&self, into: &mut [u8], position: u64) -> io::Result<usize> {
         let mut filled = 0;
         while filled < into.len() {
@@ -236,6 +238,7 @@ impl File for DirectFile {
         self.file.set_len(len)
     }
 
+    /// Reads through the aligned buffer, so one call returns at most `BUFFER_BYTES_MAX` bytes.
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut buffer = self.buffer.lock();
         // The read covers whole blocks. The requested bytes begin at `block_offset` in the buffer.

@@ -7,8 +7,9 @@ use std::path::Path;
 
 /// Creates a directory and its missing parents, and makes their names durable: a directory whose name is lost loses its content.
 ///
-/// Returns true if the names are durable. Returns false if a new directory lies in one that this process may write but not read,
-/// since such a directory cannot be synced. A directory that existed before counts as durable there: its creator could sync it.
+/// Returns true if the names are durable. Returns false if a new directory lies in one that this process may write but
+/// not read, since such a parent cannot be synced. If the directory already existed, it is assumed that its creator has
+/// synced it.
 ///
 /// # Errors
 /// Any I/O error, for example if a file has the name of the directory.
@@ -43,6 +44,7 @@ pub fn create_dir_durable(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
 /// # Errors
 /// `NotFound`, or any other I/O error.
 pub fn remove_tree(disk: &dyn Disk, path: &Path) -> io::Result<()> {
+    // Removing it as a file first also removes a link to a directory without following it.
     match disk.remove_file(path) {
         Err(error) if error.kind() == io::ErrorKind::IsADirectory => {}
         removed => return removed,

@@ -58,7 +58,8 @@ impl<'a> Location<'a> {
         self.open_with(system::HANDLE_ONLY | OFlags::DIRECTORY)
     }
 
-    /// Creates the directory and its missing parents. `on_created` gets each new one.
+    /// Creates the directory and its missing parents, and calls `on_created` for each new one. An existing directory is
+    /// no error.
     pub(crate) fn create_dir_all(
         self,
         on_created: &dyn Fn(Location<'_>) -> io::Result<()>,
@@ -79,12 +80,13 @@ impl<'a> Location<'a> {
         }
         match created {
             Ok(()) => on_created(self),
-            // The error for an existing directory may also be that of a read-only file system.
+            // For an existing directory, a read-only file system may report its own error instead of `EEXIST`.
             Err(_) if self.has_type(FileType::Directory) => Ok(()),
             Err(error) => Err(self.explain(error)),
         }
     }
 
+    /// Lists the names in the directory, sorted, without `.` and `..`.
     pub(crate) fn read_dir(self) -> io::Result<Vec<OsString>> {
         let dir = self.open_with(OFlags::RDONLY | OFlags::DIRECTORY)?;
         let mut names = Vec::new();

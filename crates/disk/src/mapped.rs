@@ -29,12 +29,14 @@ impl Mapped {
         }
         match map_file(file) {
             Ok(map) => {
-                // Populating the map fails for an unreadable block, and always before Linux 5.14. Plain reads tell the two apart.
+                // Populating the map fails if a block is unreadable, but also on any Linux before 5.14. Plain reads
+                // show which is the case.
                 if system::populate(&map).is_err() {
                     check_readable(file, len)?;
                 }
                 Ok(Mapped(Source::Map(map)))
             }
+            // A copy would need even more memory.
             Err(error) if error.kind() == io::ErrorKind::OutOfMemory => Err(error),
             Err(_) => Self::read(file, len),
         }

@@ -15,7 +15,8 @@ const OPEN_MISSES_MAX: u32 = 16;
 pub(crate) struct OpenMisses(AtomicU32);
 
 impl OpenMisses {
-    /// Tries the page cache with `read`, unless too many misses are open. Returns true if that has succeeded.
+    /// Calls `read`, which tries the page cache and returns true on a hit. Counts a miss as open until an ordinary read
+    /// follows. Returns false on a miss, and without calling `read` if too many misses are open.
     pub(crate) fn try_read(&self, read: impl FnOnce() -> bool) -> bool {
         if self.0.load(Relaxed) >= OPEN_MISSES_MAX {
             return false;

@@ -71,7 +71,8 @@ impl PinnedDisk {
         dirs.iter().any(is_lost)
     }
 
-    /// Returns the path of a file that is open for writing, and that a new process would not find any more.
+    /// Returns the path of a file that is open for writing, but that another process has deleted, moved or replaced, so
+    /// that a new process would not find it any more.
     ///
     /// `paths_of` gets the path of each open file, and returns all paths at which a new process would look for it; none if the file
     /// does not matter. A path that cannot be checked, for example for lack of permission, counts as intact.
@@ -97,7 +98,8 @@ impl PinnedDisk {
         None
     }
 
-    /// Opens a file like [`Disk::open`], for code that needs the type of the standard library.
+    /// Opens a file like [`Disk::open`], for code that needs the type of the standard library. In a mode that may
+    /// create the file, it also sets the configured owner.
     ///
     /// # Errors
     /// Those of [`Disk::open`].
@@ -182,7 +184,7 @@ impl PinnedDisk {
         }
     }
 
-    /// Records that an open file has the name `path`, if another process has given it that name.
+    /// Updates the recorded path of an open file that another process has renamed to `path`. Does nothing otherwise.
     fn adopt_name(&self, path: &Path) {
         // Only a name that exists and is no symbolic link can be that of an open file.
         let link_target = self.read_link(path);
@@ -202,9 +204,11 @@ impl PinnedDisk {
         }
     }
 
-    /// Recreates a link that another process has deleted, and returns its target. Returns `None` if there is nothing to recreate.
+    /// Recreates a link that this disk has followed before and that another process has deleted, and returns its
+    /// target. Returns `None` if no such link is known, if `path` exists, or if the target is gone too.
     ///
-    /// Without the link, a replacement of its target would take the link's name, and leave the target behind with old content.
+    /// Without the link, a caller that replaces the file would write under the link's name, and leave the old target
+    /// behind.
     fn restore_link(&self, path: &Path) -> io::Result<Option<PathBuf>> {
         let Some(target) = self.names.lock().links.get(path).cloned() else {
             return Ok(None);
@@ -242,9 +246,13 @@ impl Disk for PinnedDisk {
         Ok(self.find(path).location().stat()?.is_some())
     }
 
+    /// Renames a file, and updates the recorded paths of open files: the moved one gets the new path, and a replaced
+    /// one is forgotten, so that `find_lost_file` reports neither.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        // Another process, such as a downgrade, may have renamed an open file to `to`. It must count as replaced too.
         self.adopt_name(to);
-        // The files have no path here while theirs changes, so that `find_lost_file` never sees a state in between.
+        // Both files are left out of `names` during the system call, so that `find_lost_file` never sees a state in
+        // between.
         let moved = self.names.lock().forget(from);
         let replaced = self.names.lock().forget(to);
         let target = self.find(to);
@@ -291,6 +299,8 @@ impl Disk for PinnedDisk {
         self.give_to_owner(found.location())
     }
 
+    /// Returns the target of `path` if it is a link to a name in the same directory, and otherwise `path`. Remembers
+    /// such a link, and recreates it if another process has deleted it since.
     fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
         let target = match self.read_link(path)? {
             Some(target) => Some(target),
@@ -304,13 +314,16 @@ impl Disk for PinnedDisk {
         Ok(resolved)
     }
 
+    /// Opens a handle of the directory, through which all later paths in it are resolved. Also records its absolute
+    /// path, with which `has_lost_dir` detects that it was moved or replaced.
     fn pin_dir(&self, path: &Path) -> io::Result<()> {
         if self.names.lock().dirs.contains_key(path) {
             return Ok(());
         }
         let handle = self.find(path).location().open_dir()?;
         let mut absolute = std::path::absolute(self.absolute(path))?;
-        // The working directory may have been hidden by a mount before this process started. Only the given path leads here then.
+        // If a mount hid the working directory before this process started, the absolute path leads elsewhere. Only the
+        // given relative path still reaches the directory then.
         let is_outermost = self.find(path).dir.is_none();
         if is_outermost && leads_to(&absolute, &handle) != Some(true) {
             absolute = path.to_owned();
@@ -359,7 +372,7 @@ fn identity(stat: Stat) -> impl PartialEq {
 
 /// Returns true if a path with its usual meaning leads to an open file or directory; `None` if that cannot be found out.
 ///
-/// Both are examined now, because overlay and FUSE file systems may change the numbers of a file during its life.
+/// Both are examined at the time of the call, because overlay and FUSE file systems may change a file's inode number.
 fn leads_to(path: &Path, handle: impl AsFd) -> Option<bool> {
     match (rustix::fs::stat(path), fstat(handle)) {
         (Ok(named), Ok(open)) => Some(identity(named) == identity(open)),

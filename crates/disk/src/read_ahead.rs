@@ -27,8 +27,8 @@ impl ReadAhead {
         Ok((ReadAhead { file, position: 0 }, bytes))
     }
 
-    /// Caches the next part of the file, and returns its size. Returns `None` at the end, after an error, and if the system takes
-    /// no hints.
+    /// Loads the next `STEP_BYTES` of the file into the page cache, skipping holes, and returns that size. Returns
+    /// `None` at the end, after an error, and if the system does not support read-ahead hints.
     pub fn step(&mut self) -> Option<u64> {
         let start = system::next_data(&self.file, self.position).ok()?;
         self.position = start + STEP_BYTES;

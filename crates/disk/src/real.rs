@@ -159,6 +159,8 @@ impl File for RealFile {
         result
     }
 
+    /// Reads with `RWF_NOWAIT`. Fails with `WouldBlock` on a cache miss, and without trying after too many recent
+    /// misses.
     fn read_cached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
         let Self(file, open_misses) = self;
         // Any failure counts as a miss. If the cause is not the cache, the caller's ordinary read reports it.
@@ -184,6 +186,7 @@ impl File for RealFile {
         result.map_err(|error| explain_write(&self.0, error))
     }
 
+    /// Writes the buffers with `pwritev`, at most `GATHER_BUFFERS_MAX` at a time.
     fn write_all_vectored_at(&self, bufs: &[&[u8]], offset: u64) -> io::Result<()> {
         let mut position = offset;
         for chunk in bufs.chunks(GATHER_BUFFERS_MAX) {
@@ -236,7 +239,7 @@ impl File for RealFile {
     }
 }
 
-/// Writes all slices and returns the position after them.
+/// Writes all slices at `offset`, continuing after partial writes, and returns the position after them.
 fn write_slices(file: &std::fs::File, slices: &mut [IoSlice<'_>], offset: u64) -> io::Result<u64> {
     let mut rest = slices;
     let mut position = offset;

@@ -18,7 +18,8 @@ pub fn check_spare_space(dir: &Path, needed_bytes: u64) -> io::Result<()> {
     check(Location::of(dir), needed_bytes)
 }
 
-/// Does the work of [`check_spare_space`].
+/// Fails with `StorageFull` unless `needed_bytes` can be written in `dir` while leaving the spare space free for other
+/// programs. Passes if the file system reports no figures.
 pub(crate) fn check(dir: Location<'_>, needed_bytes: u64) -> io::Result<()> {
     let Some(stats) = dir.file_system() else {
         return Ok(());

@@ -37,7 +37,8 @@ mod linux {
                 _ => Ok(()),
             }
         };
-        // Whoever opens the file during the lease causes a signal. The usual one would end the process; this one is ignored.
+        // If another process opens the file during the lease, the kernel signals this one. The default `SIGIO` would
+        // end the process, so `SIGURG` is chosen, which is ignored.
         fcntl(F_SETSIG, libc::SIGURG)?;
         match fcntl(libc::F_SETLEASE, libc::F_WRLCK) {
             Ok(()) => fcntl(libc::F_SETLEASE, libc::F_UNLCK).map(|()| true),
@@ -68,7 +69,7 @@ mod linux {
 
     /// Reads as many bytes as the page cache has from `offset` on. Fails if it has none, and on some file systems, such as overlayfs.
     pub(crate) fn read_without_wait(file: &File, buf: &mut [u8], offset: u64) -> io::Result<usize> {
-        // To the system, this offset means the handle's own position.
+        // For `preadv2`, an offset of -1 means the handle's current position, so it must not be passed on.
         if offset == u64::MAX {
             return Ok(0);
         }

@@ -218,7 +218,7 @@ impl SimDisk {
 }
 
 impl SimDisk {
-    /// Opens or creates a file. `direct` only affects the block size that the file reports.
+    /// Opens or creates a file, and counts the new handle. `direct` only affects the block size that the file reports.
     fn open_with(&self, path: &Path, mode: OpenMode, direct: bool) -> io::Result<Box<dyn File>> {
         let mut state = self.state.lock();
         state.begin(OperationKind::Open, path)?;
@@ -287,9 +287,11 @@ impl Disk for SimDisk {
         self.state.lock().tree.remove_dir(path)
     }
 
+    /// Returns the capacity less the reserved sectors of all files, or `None` if no capacity is set.
     fn free_space(&self, path: &Path) -> io::Result<Option<FreeSpace>> {
         self.begin(OperationKind::Exists, path)?;
         let state = self.state.lock();
+        // As on a real disk, the path must exist.
         state.tree.find(path)?;
         let files = state.tree.files();
         let sectors: usize = files.map(|(_, file)| file.content.reserved_sectors()).sum();
@@ -338,6 +340,8 @@ impl File for SimFile {
         Ok(())
     }
 
+    /// Reads from the current content, and simulates unreadable sectors, short reads and flipped bits. The bytes that
+    /// were read count as cached afterwards.
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut guard = self.state.lock();
         let state = &mut *guard;
@@ -363,6 +367,7 @@ impl File for SimFile {
         Ok(count)
     }
 
+    /// Reads like `read_at` if all bytes are in the simulated page cache. Any other outcome is `WouldBlock`.
     fn read_cached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
         let start = memory_position(offset)?;
         let end = start.saturating_add(buf.len());
@@ -422,6 +427,7 @@ impl File for SimFile {
         Ok(())
     }
 
+    /// Returns a copy of the content. Fails if any sector is unreadable, and may simulate a flipped bit.
     fn map(&self) -> io::Result<Mapped> {
         let mut guard = self.state.lock();
         let state = &mut *guard;
@@ -448,6 +454,7 @@ impl File for SimFile {
 }
 
 impl Drop for SimFile {
+    /// Closes the handle, and releases the file's lock if this handle holds it.
     fn drop(&mut self) {
         let mut state = self.state.lock();
         if let Ok(file) = state.tree.file_mut(self.id) {

@@ -143,6 +143,7 @@ impl FaultPlan {
         });
     }
 
+    /// Replaces the rate of a fault for a kind of operation. A rate of 0 removes it.
     pub(super) fn set_rate(&mut self, kind: OperationKind, fault: Fault, per_million: u32) {
         self.rates
             .retain(|rate| rate.kind != kind || rate.fault != fault);

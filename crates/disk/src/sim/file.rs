@@ -246,7 +246,8 @@ impl Content {
         bytes
     }
 
-    /// Saves the current version of a sector before it changes.
+    /// Saves the current content of a sector before it changes, as a version that a power loss may restore. The first
+    /// version saved since a sync is the durable one.
     fn save_version(&mut self, sector: usize) {
         let present = self
             .current

@@ -86,6 +86,7 @@ impl State {
     /// returns a fault that the caller must simulate, such as a flipped bit.
     pub(super) fn begin(&mut self, kind: OperationKind, path: &Path) -> io::Result<Option<Fault>> {
         let index = self.operations;
+        // Count down to a power loss that is planned before the n-th operation of a kind.
         if let Some((counted_kind, spared)) = &mut self.power_off_before
             && *counted_kind == kind
         {
@@ -135,7 +136,8 @@ impl State {
         }
     }
 
-    /// Writes bytes to a file and simulates `fault`. If the disk is full, writes the part that fits and fails.
+    /// Writes bytes to the file `id` and simulates `fault`. `Fault::Fail` writes a random prefix and then fails. If the
+    /// disk is full, writes the part that fits and fails.
     pub(super) fn write(
         &mut self,
         id: NodeId,
@@ -179,6 +181,7 @@ impl State {
         Ok(())
     }
 
+    /// Makes a file durable. With `Fault::Fail`, it drops a random part of the unsynced sectors and fails.
     pub(super) fn sync(&mut self, id: NodeId, fault: Option<Fault>) -> io::Result<()> {
         let content = &mut self.tree.file_mut(id)?.content;
         if fault == Some(Fault::Fail) {
@@ -189,7 +192,8 @@ impl State {
         Ok(())
     }
 
-    /// Returns how many of the `len` bytes from the offset on fit on the disk.
+    /// Returns how many of the `len` bytes at `offset` in the file `id` fit on the disk. Sectors that the file has
+    /// already reserved need no further space.
     fn writable_bytes(&self, id: NodeId, offset: usize, len: usize) -> io::Result<usize> {
         let Some(capacity) = self.capacity_bytes else {
             return Ok(len);
@@ -245,7 +249,8 @@ impl State {
 
     /// Returns the state after a power loss in which `policy` chooses the unsynced items that survive.
     pub(super) fn after_power_loss(&self, policy: &CrashPolicy) -> State {
-        // Of an item's `choices`, 0 is the durable version and the last one is the newest.
+        // `choices` is an item's number of versions: 0 is the durable one, and the last is the newest. `seed` seeds the
+        // new disk.
         let (tree, seed) = match policy {
             CrashPolicy::KeepNone => (self.tree_after(|_, _| 0), 0),
             CrashPolicy::KeepAll => (self.tree_after(|_, choices| choices - 1), 0),
@@ -279,8 +284,8 @@ impl State {
         // Several callbacks share `choose`.
         let choose = std::cell::RefCell::new(choose);
         let choose = |item, choices| choose.borrow_mut()(item, choices);
-        // The tree needs the names last, so they are chosen first to keep the order of `unsynced`. A change of a name has two
-        // versions: 0 if it is lost, and 1 if it is kept.
+        // The tree asks for the names last, but `unsynced` lists them first, so they are chosen in advance. A change of
+        // a name has two versions: 0 if it is lost, and 1 if it is kept.
         let is_name_kept: Vec<bool> = (0..self.tree.pending_changes())
             .map(|_| choose(Item::Name, 2) == 1)
             .collect();
@@ -318,6 +323,7 @@ struct CrashSampler<'a> {
 }
 
 impl CrashSampler<'_> {
+    /// Draws the share of kept items and the size of sector groups for one crash.
     fn new(random: &mut SplitMix64) -> CrashSampler<'_> {
         let keep_of_eight = [0, 1, 4, 4, 7, 8][random.index(6)];
         let unit_sectors = [1, 8][random.index(2)];
@@ -329,7 +335,8 @@ impl CrashSampler<'_> {
         }
     }
 
-    /// Draws which of an item's `choices` versions survives the crash; 0 is the durable one.
+    /// Draws which of an item's `choices` versions survives the crash; 0 is the durable one. Consecutive sectors of one
+    /// group are kept or lost together.
     fn choose(&mut self, item: Item, choices: usize) -> usize {
         let keep = match item {
             Item::Sector(sector) => {

@@ -154,6 +154,8 @@ impl Tree {
         self.dir(dir).map(|_| ())
     }
 
+    /// Renames a file or directory, replacing the target as `rename(2)` does. Both names change as one unit, so a power
+    /// loss keeps either the old name or the new one.
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let (from_dir, from_name) = self.find_parent(from)?;
         let (to_dir, to_name) = self.find_parent(to)?;
@@ -205,6 +207,7 @@ impl Tree {
     /// Makes the pending changes of a directory durable. A rename from or to another directory becomes durable in both.
     pub(super) fn sync_dir(&mut self, path: &Path) -> io::Result<()> {
         let id = self.find(path)?;
+        // Fail unless it is a directory.
         self.dir(id)?;
         for change in std::mem::take(&mut self.pending) {
             let touches_dir = change.0.iter().any(|name| name.dir == id);
@@ -259,8 +262,8 @@ impl Tree {
         tree
     }
 
-    /// Returns the tree after a power loss: `keep` chooses the pending changes that survive, and `content` returns the content of
-    /// each file.
+    /// Returns the tree after a power loss, in which everything is durable. `keep` gets the position of each pending
+    /// name change, and returns true if it survives. `content` returns the surviving bytes of each file.
     pub(super) fn after_power_loss(
         &self,
         mut keep: impl FnMut(usize) -> bool,

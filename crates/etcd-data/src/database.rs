@@ -102,6 +102,7 @@ impl Summary {
             (Table::Meta, CONSISTENT_INDEX_KEY) => self.index = number()?,
             (Table::Meta, TERM_KEY) => self.term = Some(number()?).filter(|term| *term > 0),
             (Table::Meta, STORAGE_VERSION_KEY) => self.storage_version = text()?,
+            // Compaction may have removed the newest rows, so its revision is a lower bound of the current one.
             (Table::Meta, _) if COMPACTION_KEYS.contains(&key) => {
                 let (compacted, _) = Revision::from_table_key(value).ok_or_else(unreadable)?;
                 self.revision = self.revision.max(compacted.main);
@@ -183,8 +184,8 @@ impl Database {
         self.summary.index == 0 && tables.iter().all(|t| self.rows_of(*t).next().is_none())
     }
 
-    /// Returns true if the file is a backup, which ends with its hash. Reads the whole file then, and fails if the hash is
-    /// wrong.
+    /// Returns true if the file is a snapshot from `etcdctl snapshot save`, recognized by the hash at its end. Reads
+    /// the whole file then, and fails if the hash is wrong.
     pub(crate) fn is_backup(&self) -> Result<bool, Error> {
         let Some(image) = &self.image else {
             return Ok(false);
@@ -224,8 +225,9 @@ impl Database {
         })
     }
 
-    /// Copies the rows to a new database of Quorate. `applied` replaces the stored index, term and digest, and `membership` the
-    /// stored members and version. After each full batch, `progress` gets the number of rows read so far.
+    /// Copies the rows to a new database of Quorate at `path`, owned by `identity`. `applied` replaces the stored
+    /// index, term and digest, and `membership`, if given, the stored members and version. After each full batch,
+    /// `progress` gets the number of rows read so far.
     ///
     /// # Durability
     /// The file is durable when this returns.
@@ -281,6 +283,7 @@ impl Database {
     }
 }
 
+/// Returns the options to open the database of the member `identity`. With `create`, a missing file is created.
 pub(crate) fn backend_options(identity: Identity, create: bool) -> quorate_backend::Options {
     quorate_backend::Options {
         create,

@@ -60,7 +60,7 @@ pub fn link_database(disk: &dyn Disk, dirs: &Directories) -> Result<(), Error> {
         return Ok(());
     }
     let new_link = dirs.snap.join(NEW_LINK);
-    // A crash may have left it.
+    // A crash may have left the temporary link.
     let _ = disk.remove_file(&new_link);
     let created = disk.create_link(ETCD_DATABASE_FILE.as_ref(), &new_link);
     if created.is_err() {
@@ -71,7 +71,8 @@ pub fn link_database(disk: &dyn Disk, dirs: &Directories) -> Result<(), Error> {
     dirs.rename(disk, &new_link, &link)
 }
 
-/// Gives `db` its link again if a copy of the directory has lost or followed it. Returns the new path of a second copy.
+/// Recreates the link `quorate.db` to `db` if a copy of the directory has lost it or replaced it with a file. If that
+/// left two different copies of the database, one is moved aside, and its new path is returned.
 ///
 /// # Errors
 /// [`Error::TwoDatabases`], [`Error::InUse`], [`Error::Io`].
@@ -85,8 +86,9 @@ pub fn restore_link(disk: &dyn Disk, dirs: &Directories) -> Result<Option<PathBu
     Ok(moved)
 }
 
-/// Gives the database the one name that releases before 0.1.3 expect. The member may be running; its next start adds the link again.
-/// Returns the new path of a second copy.
+/// Removes the link and renames the database to `quorate.db`, as releases before 0.1.3 expect. The member may be
+/// running; its next start adds the link again. If there were two different copies, returns the path to which the
+/// unused one was moved.
 ///
 /// # Errors
 /// [`Error::NoMember`], [`Error::Converting`], and those of [`restore_link`].
@@ -121,17 +123,20 @@ impl Directories {
         let (link, file) = self.contents(disk)?;
         let etcd = Content::Known(Format::Etcd);
         if format == Format::Quorate {
+            // If `quorate.db` links to a `db` that has been overwritten with etcd's format, Quorate's database is gone.
             let both_lead_to_etcd = link == etcd && file == etcd;
             return Ok(link != Content::Missing && !both_lead_to_etcd);
         }
         if file == Content::Unknown && link != Content::Unknown {
-            // A damaged file that both names lead to is Quorate's.
+            // A `db` with an unknown format is a damaged database: Quorate's if `quorate.db` links to it, and otherwise
+            // etcd's.
             return Ok(!self.has_link(disk)?);
         }
         Ok(file == etcd)
     }
 
-    /// Returns true if `db` is a database of Quorate to which `quorate.db` is no link.
+    /// Returns true if `db` is a database of Quorate, but `quorate.db` is not a link to it. A `db` with an unknown
+    /// format counts as Quorate's only if `quorate.db` is a link to some other path.
     pub(crate) fn lacks_link(&self, disk: &dyn Disk) -> Result<bool, Error> {
         Ok(match self.contents(disk)?.1 {
             Content::Known(Format::Quorate) => !self.has_link(disk)?,
@@ -140,7 +145,8 @@ impl Directories {
         })
     }
 
-    /// Returns the path at which Quorate's database can be read, whatever a copy has done to the link. Changes nothing.
+    /// Returns the path at which Quorate's database can be read, even if a copy of the directory has lost or followed
+    /// the link. If the two names hold different states, it chooses one. Changes nothing.
     ///
     /// # Errors
     /// [`Error::TwoDatabases`]; a file cannot be read.
@@ -160,7 +166,7 @@ impl Directories {
         two_copies::choose(disk, self, [&file, &link]).map(Path::to_owned)
     }
 
-    /// Returns true if `db` is a database of Quorate, and `quorate.db` a file with other bytes.
+    /// Returns true if `db` is a database of Quorate, and `quorate.db` is a separate file with different content.
     fn has_two_copies(&self, disk: &dyn Disk) -> Result<bool, Error> {
         let link = self.database(Format::Quorate);
         let file = self.database(Format::Etcd);
@@ -189,6 +195,7 @@ impl Directories {
             if self.has_database(disk, Format::Quorate)? {
                 self.rename(disk, &file, &link)?;
             } else {
+                // The link leads to etcd's database or to nothing, so only the link is removed.
                 disk.remove_file(&link).map_err(io_error("remove", &link))?;
             }
         }
@@ -233,7 +240,8 @@ impl Directories {
             && !is_link(&file)?)
     }
 
-    /// Returns the contents of `quorate.db` and of `db`.
+    /// Returns the formats of `quorate.db` and of `db`, in that order. A `quorate.db` that links to another path is
+    /// never followed, and counts as a link to `db`.
     fn contents(&self, disk: &dyn Disk) -> Result<(Content, Content), Error> {
         let file = content(disk, &self.database(Format::Etcd))?;
         let link = match self.has_stray_link(disk)? {
@@ -249,12 +257,13 @@ impl Directories {
     }
 }
 
-/// Determines the format of a database file from its magic number.
+/// Determines the format of a database file from its magic number. Quorate's header has two copies, and the second one
+/// is consulted only if the start of the file has neither magic number.
 fn content(disk: &dyn Disk, path: &Path) -> Result<Content, Error> {
     if !exists(disk, path)? {
         return Ok(Content::Missing);
     }
-    // Whoever opens an unreadable file reports the error, or repairs it.
+    // An error is not reported here. The code that later opens the file reports it, or repairs the file.
     let Ok(file) = disk.open(path, OpenMode::Read) else {
         return Ok(Content::Unknown);
     };

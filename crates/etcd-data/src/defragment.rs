@@ -27,7 +27,7 @@ pub fn defragment_etcd(disk: &dyn Disk, dirs: &Directories) -> Result<(), Error>
     }
     let path = dirs.database(Format::Etcd);
     let copy = dirs.snap.join(COPY_FILE);
-    // An earlier attempt may have left the file. If it cannot be removed, creating it fails.
+    // An earlier attempt may have left the file. An error is ignored here, because creating the file then fails too.
     let _ = disk.remove_file(&copy);
     write_copy(disk, &path, &copy).inspect_err(|_| drop(disk.remove_file(&copy)))?;
     disk.rename(&copy, &path)
@@ -55,7 +55,8 @@ fn write_copy(disk: &dyn Disk, path: &Path, copy: &Path) -> Result<(), Error> {
     file.sync()
 }
 
-/// Passes all buckets of the image at `path` to a writer, and calls `drain` with its output after each row.
+/// Passes all buckets of `image` to a writer, and calls `drain` with its output after each row. `path` is only for
+/// errors.
 fn copy_rows<W: Write>(
     image: &ImageReader,
     path: &Path,

@@ -99,6 +99,7 @@ impl Directories {
     /// Returns the format of the database, Quorate's if there are both; without a database, that of the log. `None` if there is
     /// neither a database nor a log.
     pub(crate) fn format(&self, disk: &dyn Disk) -> Result<Option<Format>, Error> {
+        // `lacks_link` finds Quorate's database under etcd's name, `db`, if the link to it was lost.
         if self.has_database(disk, Format::Quorate)? || self.lacks_link(disk)? {
             return Ok(Some(Format::Quorate));
         }
@@ -139,7 +140,7 @@ impl Directories {
         lock(disk, &self.lock_path(), OpenMode::CreateOrOpen)
     }
 
-    /// Acquires the locks of Quorate and of etcd, where their files exist. Creates nothing.
+    /// Acquires the locks of Quorate and of etcd, where their files exist, opening these in `mode`. Creates nothing.
     ///
     /// etcd releases the lock of its database for a moment when it replaces the file, so the lock of its log is checked
     /// too.

@@ -207,6 +207,7 @@ pub(crate) fn corrupt(path: &Path, offset: usize, what: impl Into<String>) -> Er
     }
 }
 
+/// Writes the message of `Error::Database`, naming the path only once.
 fn write_database_error(
     path: &Path,
     source: &ImageError,

@@ -10,8 +10,8 @@ use crate::error::{Error, io_error};
 use crate::log_writer::{LogWriter, segment_name};
 use crate::to_etcd::{NewFile, WRITE_BYTES};
 
-/// Writes all records that the log still has to `member/wal` below `target`, as one segment. Returns the number of entries.
-/// The member may be running.
+/// Converts all records that Quorate's WAL in `dirs` still has to etcd's format, and writes them as one segment to
+/// `member/wal` below `target`. Returns the number of entries. The member may be running.
 ///
 /// # Errors
 /// There is no log, it is damaged, or the segment exists already or cannot be written.
@@ -29,7 +29,7 @@ pub fn export_log(disk: &Arc<dyn Disk>, dirs: &Directories, target: &Path) -> Re
     }
     let path = target.wal.join(segment_name(0, 0));
     let written = NewFile::create(&**disk, &path).and_then(|file| copy(disk, dirs, file));
-    // A part of a log would look like a whole one.
+    // On failure the file is removed, because a partial segment would look like a complete WAL.
     written.inspect_err(|_| drop(disk.remove_file(&path)))
 }
 

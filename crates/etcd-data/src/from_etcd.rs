@@ -116,7 +116,10 @@ pub fn take_over(
 /// Decides whether a member is converted. It gets the member's id, and the members at the end of its log.
 type Check<'a> = dyn Fn(u64, &[ClusterMember]) -> Result<(), String> + 'a;
 
-/// Converts a directory as [`take_over`] does, if `check` passes. That is called before anything is written.
+/// Converts a directory as [`take_over`] does, if `check` passes. That is called before the conversion writes anything.
+///
+/// First it repairs what a copy or a crash has left: a Quorate database without its link gets back the name
+/// `quorate.db`, and a committed conversion is completed. Returns `None` if there is no member of etcd to convert.
 ///
 /// # Errors
 /// [`Error::Refused`] with the reason that `check` gives, and the errors of [`take_over`].
@@ -142,6 +145,7 @@ pub fn take_over_if(
         return Ok(None);
     }
     let mut locks = dirs.lock_existing(&**disk, OpenMode::ReadWrite)?;
+    // If there was no file to lock, Quorate's lock file is created to keep other processes out.
     if locks.is_empty() {
         locks.lock_member(&**disk, dirs)?;
     }
@@ -158,7 +162,9 @@ pub fn take_over_if(
     };
     let members = plan.final_members(&**disk)?;
     check(plan.state.identity.member_id, &members).map_err(Error::Refused)?;
+    // Plan the import of the v2 store, if the options ask for it.
     plan.keep_v2_keys(&**disk, options)?;
+    // Files from a failed attempt are removed first, so that the check counts their space as free.
     journal::remove_staging(&**disk, dirs)?;
     let needed = plan.check(&**disk, dirs, options)?;
     progress(Progress::Writing {
@@ -211,6 +217,7 @@ pub fn check_take_over(
 ) -> Result<Option<(MemberState, u64)>, Error> {
     // This fails if the directory has two databases that do not belong together.
     dirs.find_database(disk)?;
+    // Nothing is converted if a conversion is already committed, or if the database is Quorate's.
     if exists(disk, &Journal::path(dirs))?
         || dirs.lacks_link(disk)?
         || find_format(disk, dirs)? != Some(Format::Etcd)
@@ -247,6 +254,7 @@ pub(crate) fn complete_interrupted(
         return Ok(None);
     }
     let _lock = dirs.lock(disk)?;
+    // Another process may have completed the conversion before the lock was acquired.
     let Some(journal) = Journal::read(disk, dirs)? else {
         return Ok(None);
     };
@@ -309,7 +317,8 @@ fn set_new_history(disk: &dyn Disk, dirs: &Directories, is_new: bool) -> Result<
     Ok(())
 }
 
-/// Creates Quorate's log in `staging` with the plan's snapshot position, entries and hard state, and syncs it.
+/// Creates Quorate's log in `staging` with the plan's snapshot position, entries and hard state, and syncs it. The
+/// entries that import the v2 store, if any, follow etcd's.
 fn write_log(
     disk: &Arc<dyn Disk>,
     staging: &Directories,

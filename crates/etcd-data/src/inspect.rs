@@ -117,6 +117,7 @@ fn start_action(
                     torn_write: plan.log.and_then(|log| log.torn_write),
                 })
             }
+            // A database without a WAL is usable only if it is a backup snapshot.
             Err(Error::LogMissing { .. }) if Plan::is_backup(&**disk, dirs)? => {
                 Ok(StartAction::RestoreBackup)
             }
@@ -138,6 +139,7 @@ fn restart_action(
     };
     inspection.damage = findings.texts;
     let member = match StoppedMember::open(disk, dirs, &path) {
+        // The database is missing or older than the WAL, in a way that a start recovers from.
         Err(Error::StartFirst { .. }) => return Ok(StartAction::Recover),
         opened => opened?,
     };

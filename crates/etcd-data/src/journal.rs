@@ -56,7 +56,7 @@ pub(crate) fn remove_staging(disk: &dyn Disk, dirs: &Directories) -> Result<(), 
 }
 
 /// Replaces the files of a member, which have the format `from`, by those that `write` creates in the staging directories. The
-/// old files are moved to subdirectories such as `etcd.1`.
+/// old files are moved to subdirectories such as `etcd.1`. Adds Quorate's lock to `locks` if it is not held yet.
 ///
 /// Removes the new files if `write` fails. Call [`remove_staging`] first.
 ///
@@ -79,12 +79,13 @@ pub(crate) fn convert(
             sync_dir(disk, dir)?;
         }
         locks.lock_member(disk, dirs)?;
+        // The database must have a single name before it is moved, so its link is undone.
         dirs.unlink_database(disk)?;
         KeptName::next(disk, dirs, from)
     };
     let kept = stage().inspect_err(|_| {
         for dir in staging.both() {
-            // The next conversion removes what stays here.
+            // An error is ignored, because the next conversion removes any leftovers.
             let _ = remove_dir_with_files(disk, dir);
         }
     })?;
@@ -135,6 +136,7 @@ impl Journal {
         sync_dir(disk, &dirs.wal)
     }
 
+    /// Creates or replaces the journal file, atomically and durably.
     fn write(self, disk: &dyn Disk, dirs: &Directories) -> Result<(), Error> {
         let step = match self.step {
             Step::Keep => "keep",
@@ -173,7 +175,8 @@ fn keep_files(disk: &dyn Disk, dir: &Path, kept: &Path) -> Result<(), Error> {
         }
         let (from, to) = (dir.join(&name), kept.join(&name));
         if exists(disk, &to)? {
-            // A start of etcd after a crash has created an empty database before it failed.
+            // The real file was moved before a crash. This one is an empty database from a failed start of etcd since
+            // then.
             disk.remove_file(&from).map_err(io_error("remove", &from))?;
         } else {
             disk.rename(&from, &to).map_err(io_error("move", &from))?;

@@ -39,6 +39,7 @@ impl KeptName {
         Ok(Self { format, number })
     }
 
+    /// Parses a name such as `etcd.1`. Returns `None` for any other name.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (format, number) = text.split_once('.')?;
         let format = match format {
@@ -94,7 +95,8 @@ pub fn kept_files(disk: &dyn Disk, dirs: &Directories) -> Result<Vec<KeptFiles>,
 pub fn drop_etcd_files(disk: &dyn Disk, dirs: &Directories) -> Result<Vec<KeptFiles>, Error> {
     let mut kept = kept_files(disk, dirs)?;
     kept.retain(|files| files.format == Format::Etcd);
-    // A conversion creates its journal before its directories, so those that were listed before this check are complete.
+    // The listing comes before this check on purpose. A conversion creates its journal before its directories, so
+    // without a journal all directories that were listed are complete.
     if exists(disk, &Journal::path(dirs))? {
         return Err(Error::Converting(dirs.data.clone()));
     }

@@ -103,7 +103,8 @@ impl Log {
         Self::scan(disk, dirs, scan)
     }
 
-    /// Reads all segments in order into the initial state `scan`, and checks that no segment or entry is missing.
+    /// Reads all segments in order into the initial state `scan`, and checks that no segment or entry is missing. The
+    /// result has the newest committed snapshot, and only the entries after it.
     fn scan(disk: &dyn Disk, dirs: &Directories, mut scan: Scan) -> Result<Self, Error> {
         let segments = dirs.segments(disk)?;
         let mut torn_write = None;
@@ -199,8 +200,8 @@ impl Log {
 }
 
 impl Scan {
-    /// Adds all records of the segment at the position `segment` in the log. Returns the torn write at its end, which
-    /// only the last segment may have.
+    /// Adds all records of a segment, whose content is `bytes` and whose position among the segments is `segment`.
+    /// Returns the torn write at its end, which only the last segment may have.
     fn read_segment(
         &mut self,
         segment: usize,
@@ -208,7 +209,7 @@ impl Scan {
         bytes: &[u8],
         is_last: bool,
     ) -> Result<Option<TornWrite>, Error> {
-        // A segment gets its name only after its first records are durable.
+        // etcd gives a segment its final name only after its first records are durable, so this cannot be a torn write.
         if !record::is_segment_head(bytes) {
             return Err(corrupt(path, 0, "it is not an etcd WAL segment"));
         }
@@ -223,7 +224,7 @@ impl Scan {
                 }
                 // The checksum at the start of the next segment shows if records are missing here.
                 Frame::End if !is_last => break false,
-                // Data after the end is a part of a write whose beginning was lost.
+                // Nonzero bytes after the end are the rest of a torn write whose beginning did not reach the disk.
                 Frame::End => {
                     let after_end = bytes.get(offset..).unwrap_or_default();
                     break !record::is_zero(after_end);
@@ -301,7 +302,8 @@ impl Scan {
         while self.entries.back().is_some_and(|last| last.index >= index) {
             self.entries.pop_back();
         }
-        // A received snapshot leaves a gap. If none covers it, the log is rejected at the end.
+        // A snapshot received from the leader leaves a gap in the indexes. If no snapshot covers it, `Log::scan` fails
+        // later.
         if self
             .entries
             .back()
@@ -328,7 +330,8 @@ impl Scan {
         files.is_none_or(|names| names.contains(&snapshot_file::name(SnapshotMark { index, term })))
     }
 
-    /// Advances to the newest snapshot whose index is committed, and drops the entries that it replaces.
+    /// Advances to the newest snapshot whose index is committed, and drops the entries that it replaces. Also records
+    /// whether that snapshot came from the leader, which is the case if the log lacks its last entry.
     fn commit_snapshots(&mut self) {
         for (snapshot, position) in std::mem::take(&mut self.uncommitted) {
             let index = snapshot.index();

@@ -55,7 +55,9 @@ impl Change {
             Some(V2Request::Attributes(request)) => Some(Self::Attributes(request)),
             Some(V2Request::Version(request)) => Some(Self::Version(request.ver)),
             Some(V2Request::KeyWrite) => Some(Self::V2Key),
+            // Other v2 requests change neither the membership nor a key.
             Some(_) => None,
+            // It is a v3 request, of which only the membership fields are decoded.
             None => {
                 let request = ClusterRequest::decode(entry.data.clone()).ok()?;
                 let version = request.version.map(|request| Self::Version(request.ver));
@@ -130,7 +132,8 @@ fn parse<T: DeserializeOwned>(json: &[u8]) -> Result<T, String> {
 }
 
 impl Membership {
-    /// Parses a v2 store. Also returns the number of keys that clients have written to it.
+    /// Parses the membership from the JSON of a v2 store. Also returns the number of keys that clients have written to
+    /// it.
     pub(crate) fn from_v2_store(json: &Bytes) -> Result<(Self, u64), String> {
         let root = parse::<Store>(json)?.root;
         let empty = Node::default();
@@ -210,7 +213,8 @@ impl Membership {
         let others = || self.members.values().filter(|member| member.id != id);
         let is_url_taken =
             others().any(|other| other.peer_urls.iter().any(|url| peer_urls.contains(url)));
-        // The limit of learners is 1 or a flag of etcd. Only the database shows whether a further one was accepted.
+        // etcd's limit of learners is 1 or set by a flag, which is unknown here. So a further learner counts as
+        // accepted only if the database knows its id.
         let is_over_limit =
             context.is_learner && others().any(|other| other.is_learner) && !stored.knows(id);
         let is_update = change.r#type() == ConfChangeType::ConfChangeUpdateNode;

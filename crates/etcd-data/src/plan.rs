@@ -90,6 +90,9 @@ impl Plan {
     }
 
     /// Plans the take-over of a member that has a log. Checks that its log and its database fit together.
+    ///
+    /// It picks the database, finds the term of its last applied entry, and replays the log for the members and the v2
+    /// keys. From these it derives the hard state and the entries of the new log.
     fn for_member(disk: &dyn Disk, dirs: &Directories, database: Database) -> Result<Self, Error> {
         let mut log = Log::read(disk, dirs)?;
         let mut database = choose_database(disk, dirs, database, &log)?;
@@ -97,6 +100,8 @@ impl Plan {
         let index = database.summary.index;
         let unsaved_entries = count_unsaved(dirs, index, &log)?;
         let (term, is_in_log) = applied_term(&database, &log)?;
+        // etcd before 3.6 rebuilds its members from a snapshot file. If the newest file is missing, an older one is
+        // used.
         let longer_log = log_from_older_snapshot(disk, dirs, &database, &log)?;
         let Replayed {
             mut membership,
@@ -128,6 +133,7 @@ impl Plan {
         }
         database.check()?;
         // A database without a term is from etcd 3.4, and may already contain effects of the entries after its index.
+        // Its running digest, which members compare, is therefore marked as unknown for all entries of the log.
         let digest = match database.summary.term {
             Some(_) => 0,
             None => unknown_digest_until(index, last_index),
@@ -142,6 +148,7 @@ impl Plan {
         state.last_index = last_index;
         state.etcd_version_min = state.etcd_version_min.max(version_max);
         Ok(Self {
+            // Only `etcdutl snapshot restore` leaves a snapshot while the term is still the initial one.
             is_new_history: log.snapshot.index > 0 && state.hard_state.term == INITIAL_TERM,
             state,
             applied: Applied {
@@ -159,7 +166,8 @@ impl Plan {
         })
     }
 
-    /// Plans a cluster of one member with the data of a database, as a restore does.
+    /// Plans a new single-member cluster with the data of a database, as a snapshot restore does. The Raft state
+    /// restarts at index 1 and term 1, and `new.member` replaces the stored members.
     fn for_backup(mut database: Database, new: &NewCluster) -> Result<Self, Error> {
         database.check()?;
         let id = new.member.id;
@@ -208,7 +216,7 @@ impl Plan {
         log.map_or(&[], |log| log.split_after(self.mark.index).1)
     }
 
-    /// Returns the members that the cluster has after all entries of the log.
+    /// Returns the members that the cluster has once all entries of the log are applied, including uncommitted ones.
     pub(crate) fn final_members(&self, disk: &dyn Disk) -> Result<Vec<ClusterMember>, Error> {
         let stored = &self.database.summary.membership;
         let mut membership = self.membership.as_ref().unwrap_or(stored).clone();
@@ -237,6 +245,7 @@ impl Plan {
         {
             self.state.last_index += import.len() as u64;
             self.import = import;
+            // `v2_keys` counts the keys that would be lost, and none are now.
             self.v2_keys = V2Keys::new();
         }
         Ok(())
@@ -300,8 +309,8 @@ fn choose_database(
     Ok(received)
 }
 
-/// Rejects a database that knows none of the members in the log. A database stores no cluster id to compare instead. One
-/// without a term, as etcd 3.4 writes it, always passes.
+/// Rejects a database that knows none of the members in the log. Members are compared because a database stores no
+/// cluster id. A database without a term, as etcd 3.4 writes it, always passes.
 fn check_same_cluster(disk: &dyn Disk, database: &Database, log: &Log) -> Result<(), Error> {
     let summary = &database.summary;
     // A restore by etcd 3.4 leaves the members of the old cluster in the database.
@@ -327,8 +336,10 @@ fn check_same_cluster(disk: &dyn Disk, database: &Database, log: &Log) -> Result
     })
 }
 
-/// Returns the number of applied entries after the end of the log. Rejects more than a crash explains, because the lost part of
-/// the log may have had acknowledged entries and a vote. A received database may be any distance ahead of its snapshot.
+/// Returns the number of entries that the database has applied, but that lie after the end of the log.
+///
+/// Fails if there are more than a crash explains: part of the log is lost then, perhaps with acknowledged entries and a
+/// vote. There is no limit after a snapshot from the leader, whose database may be any distance ahead of its index.
 fn count_unsaved(dirs: &Directories, applied_index: u64, log: &Log) -> Result<u64, Error> {
     let count = applied_index.saturating_sub(log.last_index());
     if count > UNSAVED_ENTRIES_MAX && !log.is_snapshot_received {
@@ -352,6 +363,7 @@ fn applied_term(database: &Database, log: &Log) -> Result<(u64, bool), Error> {
         .filter(|term| *term >= log.snapshot.term);
     let logged_term = log.term_at(index);
     if let Some(term) = logged_term {
+        // An uncommitted entry at that index may be one that a new leader has replaced, so its term must match.
         let is_committed = index <= log.hard_state.commit;
         let database_agrees = stored_term.is_none_or(|stored| stored == term);
         if is_committed || database_agrees {
@@ -373,7 +385,8 @@ fn applied_term(database: &Database, log: &Log) -> Result<(u64, bool), Error> {
     }
 }
 
-/// Returns the error for a database that is ahead of the log in a way that only etcd can resolve.
+/// Returns the error for a database that is ahead of the log in a way that only etcd can resolve. `detail` is appended
+/// to the message.
 fn start_etcd_first(database: &Database, detail: &str) -> Error {
     Error::StartFirst {
         format: Format::Etcd,
@@ -389,7 +402,8 @@ fn start_etcd_first(database: &Database, detail: &str) -> Error {
 /// newer term, the hard state gets that term and no vote.
 fn hard_state(log: &Log, applied_index: u64) -> HardState {
     let commit = log.hard_state.commit.max(applied_index);
-    // etcd writes the hard state after the entries. It has sent nothing in a term that it has not saved, so it has no vote there.
+    // etcd writes the hard state after the entries, so a crash may leave entries of a newer term. It sends no message
+    // before that write, so it has not voted in that term.
     match log.term_at(log.last_index()) {
         Some(term) if term > log.hard_state.term => HardState {
             term,
@@ -405,8 +419,8 @@ fn hard_state(log: &Log, applied_index: u64) -> HardState {
 
 /// Returns the index and term after which the new log begins.
 ///
-/// It keeps a limited number of applied entries for followers that lag behind, but none up to `last_v2_index`, the last
-/// request to the v2 store, at which a follower of etcd 3.7 would crash.
+/// It keeps a limited number of applied entries for followers that lag behind. It keeps none up to `last_v2_index`, the
+/// last applied request to the v2 store, because a follower of etcd 3.7 would crash on receiving it.
 fn catchup_mark(log: &Log, applied_index: u64, last_v2_index: u64) -> SnapshotMark {
     let (applied, _) = log.split_after(applied_index);
     let mut bytes = 0;

@@ -47,7 +47,8 @@ pub(crate) enum Frame {
     Damaged(String),
 }
 
-/// Decodes the frame at an offset. `crc` is the checksum of the records before it.
+/// Decodes the frame at an offset. `crc` is the checksum of the records before it. An invalid record counts as torn if
+/// it is cut off or contains a sector of zeros, and as damaged otherwise.
 pub(crate) fn decode(segment: &[u8], offset: usize, crc: u32) -> Frame {
     let frame = segment.get(offset..).unwrap_or_default();
     if frame.is_empty() {
@@ -110,7 +111,7 @@ pub(crate) fn is_segment_head(bytes: &[u8]) -> bool {
     matches!(decode(bytes, 0, 0), Frame::Record(record, _) if record.r#type() == CHECKSUM)
 }
 
-/// Appends the frame of a record, and adds its data to the checksum.
+/// Appends the frame of a record of the type `kind` to `out`, and adds its data to the running checksum `crc`.
 pub(crate) fn encode(out: &mut Vec<u8>, crc: &mut u32, kind: i64, data: Option<Bytes>) {
     *crc = crc32c_append(*crc, data.as_deref().unwrap_or_default());
     let record = walpb::Record {

@@ -77,7 +77,7 @@ pub struct Salvaged {
     pub kept: PathBuf,
 }
 
-/// Reads all pages of the database that are in use, and changes nothing.
+/// Returns the damage in the database at `path`. Reads all pages that are in use, and changes nothing.
 pub(crate) fn find_damage(disk: &Arc<dyn Disk>, path: &Path) -> Findings {
     let mut findings = Findings::default();
     let mut add = |error: quorate_backend::Error, is_fatal| {
@@ -119,7 +119,9 @@ pub fn salvage(
     let path = dirs.database(Format::Quorate);
     let unfinished = dirs.snap.join(UNFINISHED_FILE);
     let rename = |from: &Path, to: &Path| disk.rename(from, to).map_err(io_error("rename", from));
+    // `path` may be a link. `file` is its target, which is the one to replace.
     let file = disk.resolve(&path).map_err(io_error("look for", &path))?;
+    // The damaged file will be kept under the first free name `quorate.db.damaged.N`.
     let mut number = 1;
     let kept_path = |number: u32| path.with_extension(format!("db.damaged.{number}"));
     while exists(&**disk, &kept_path(number))? {
@@ -141,7 +143,8 @@ pub fn salvage(
     if find_damage(disk, &path).texts.is_empty() {
         return Ok(None);
     }
-    // The database of a slow copy may be older than the snapshot mark, and a start applies no entry before that.
+    // If the directory was copied while the member ran, the database may be older than the WAL's snapshot. A start
+    // applies no entry before that snapshot, so those entries are applied here.
     let up_to_snapshot = |log: &SalvagedLog| log.snapshot.index;
     let recovered = recover(disk, dirs, &path, &unfinished, is_forced, up_to_snapshot);
     let (_, mut salvaged) = recovered.inspect_err(|_| {
@@ -179,7 +182,7 @@ pub fn check_wal(disk: &Arc<dyn Disk>, dirs: &Directories) -> Result<(), Error> 
     }
 }
 
-/// Reads what is left of the WAL of a database's owner.
+/// Reads what is left of the WAL. If the `database` is readable, its cluster and member ids tell whose WAL is expected.
 fn read_log(
     disk: &dyn Disk,
     dirs: &Directories,
@@ -194,7 +197,9 @@ fn read_log(
 }
 
 /// Writes the best copy of the database at `path` to `new`, by the table in the header of this module. Then applies the log to it, up
-/// to the index that `last_index_of` returns.
+/// to the index that `last_index_of` returns. Returns the open copy, and a description of what was lost.
+///
+/// `is_forced` accepts lost keys even if the cluster has other members.
 fn recover(
     disk: &Arc<dyn Disk>,
     dirs: &Directories,
@@ -216,7 +221,8 @@ fn recover(
     let mut rebuilt = None;
     let is_complete = scanner.as_mut().is_ok_and(|scanner| scanner.is_complete());
     if !is_complete {
-        // Without the leases, users and members of the database, an earlier state is all that can be kept.
+        // A rebuild must normally reach the database's position. But if the log ends earlier and the leases, users or
+        // members are unreadable, the state at the end of the log is all that can be kept.
         let accepts_earlier_state = log_ends_early
             && scanner
                 .as_mut()
@@ -250,11 +256,13 @@ fn recover(
         .any(|(_, last)| last.is_none());
     salvaged.may_reuse_revisions = salvaged.lacks_wal || may_shift_revisions || has_lost_newest;
 
+    // Entries are applied only if the log continues the copy's position.
     let last_index = match continues(&log, applied) {
         true => last_index_of(&log),
         false => applied.index,
     };
     rebuild::apply_up_to(&backend, &log, last_index, &mut salvaged).map_err(failed)?;
+    // A rebuild from a log that ends early has lost all revisions after its own.
     if log_ends_early && salvaged.is_rebuilt {
         salvaged.lost_revisions.push((salvaged.revision + 1, None));
     }
@@ -282,6 +290,7 @@ fn copy_readable(
     new: &Path,
     is_forced: bool,
 ) -> Result<Salvaged, Error> {
+    // These are the rows of all tables but the keys: leases, users, members and metadata.
     let rows = scanner.other_rows().map_err(not_salvageable)?;
     if scanner.is_complete() {
         return copy_all(disk, &mut scanner, rows, new).map_err(database_error(new));
@@ -296,7 +305,8 @@ fn copy_readable(
     copy_without_history(disk, &mut scanner, log, rows, new)
 }
 
-/// Writes a new database with the current keys, as far as the file and the log prove them.
+/// Writes a database at `new` with the current keys, as far as the file and the log prove them, and with `rows`, those
+/// of the other tables. Lost changes are replayed from the log in a scratch database, which is removed again.
 fn copy_without_history(
     disk: &Arc<dyn Disk>,
     scanner: &mut Scanner,

@@ -55,6 +55,7 @@ pub(crate) fn rows(index: u64, term: u64) -> Rows {
 }
 
 impl SimulatedEtcd {
+    /// Creates a member's directories on a new simulated disk, and begins the first WAL segment in memory.
     pub(crate) fn new() -> Self {
         let disk = SimDisk::new(0);
         let dirs = Directories::new(Path::new("/data"), None);
@@ -107,7 +108,7 @@ impl SimulatedEtcd {
         self.disk.poke(path, bytes).expect(DISK_WORKS);
     }
 
-    /// Writes a database into `member/snap`.
+    /// Writes a database in etcd's format into `member/snap`. A first pass over the rows computes its layout.
     pub(crate) fn write_database(&self, name: &str, rows: &Rows) {
         /// Writes all rows into an image, table by table, and finishes it.
         fn fill<W: std::io::Write>(

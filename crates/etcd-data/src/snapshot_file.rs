@@ -14,6 +14,7 @@ pub(crate) fn name(mark: SnapshotMark) -> String {
     format!("{:016x}-{:016x}.snap", mark.term, mark.index)
 }
 
+/// Returns the content of a snapshot file at `mark`. `data` is the JSON of the v2 store.
 pub(crate) fn encode(mark: SnapshotMark, conf_state: raftpb::ConfState, data: Bytes) -> Vec<u8> {
     let snapshot = raftpb::Snapshot {
         data: Some(data),

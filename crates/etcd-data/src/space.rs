@@ -59,7 +59,8 @@ impl Needed {
         self.database_bytes + self.log_bytes
     }
 
-    /// Checks that the file systems of the directories have this much free space.
+    /// Checks that the file systems of the directories have this much free space. If both are on one file system, it
+    /// needs space for the database and the log together.
     pub(crate) fn check(self, disk: &dyn Disk, dirs: &Directories) -> Result<(), Error> {
         let snap = free_space(disk, &dirs.snap)?;
         let wal = free_space(disk, &dirs.wal)?;

@@ -31,7 +31,8 @@ pub struct MemberState {
 }
 
 impl MemberState {
-    /// Returns the state of a member whose log is empty.
+    /// Returns the state that a database's summary shows, as if the log ended at its applied index. The hard state is
+    /// left empty for the caller to set.
     pub(crate) fn new(identity: Identity, summary: &Summary, membership: &Membership) -> Self {
         let versions = [&membership.version, &summary.storage_version];
         Self {

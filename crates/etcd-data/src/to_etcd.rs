@@ -52,6 +52,7 @@ pub(crate) struct StoppedMember {
 pub fn to_etcd(disk: &Arc<dyn Disk>, dirs: &Directories) -> Result<MemberState, Error> {
     let completed = complete_interrupted(&**disk, dirs, || {})?;
     let mut locks = dirs.lock_existing(&**disk, OpenMode::ReadWrite)?;
+    // Another process may have begun a conversion before the locks were acquired.
     if exists(&**disk, &Journal::path(dirs))? {
         return Err(Error::InUse(Journal::path(dirs)));
     }
@@ -59,7 +60,7 @@ pub fn to_etcd(disk: &Arc<dyn Disk>, dirs: &Directories) -> Result<MemberState, 
         dir: dirs.data.clone(),
         format: Format::Quorate,
     };
-    // The interrupted conversion was this one, so only the state remains to be read.
+    // The interrupted conversion was from Quorate to etcd and is now complete, so only the state remains to be read.
     if completed == Some(Format::Quorate) {
         let plan = Plan::read(&**disk, dirs, None)?;
         return plan.map(|plan| plan.state).ok_or_else(no_member);
@@ -67,6 +68,7 @@ pub fn to_etcd(disk: &Arc<dyn Disk>, dirs: &Directories) -> Result<MemberState, 
     if find_format(&**disk, dirs)? != Some(Format::Quorate) {
         return Err(no_member());
     }
+    // If a copy of the directory has left the database only under etcd's name, rename it back to `quorate.db`.
     if dirs.lacks_link(&**disk)? {
         dirs.unlink_database(&**disk)?;
     }
@@ -83,6 +85,7 @@ pub fn to_etcd(disk: &Arc<dyn Disk>, dirs: &Directories) -> Result<MemberState, 
         database_bytes: image.image_bytes() + SMALL_FILES_BYTES,
         log_bytes: entry_bytes + ETCD_PREALLOCATED_BYTES,
     };
+    // Files from a failed attempt are removed first, so that the check counts their space as free.
     journal::remove_staging(&**disk, dirs)?;
     needed.check(&**disk, dirs)?;
     journal::convert(&**disk, dirs, &mut locks, Format::Quorate, |staging| {
@@ -93,7 +96,8 @@ pub fn to_etcd(disk: &Arc<dyn Disk>, dirs: &Directories) -> Result<MemberState, 
 }
 
 impl StoppedMember {
-    /// Reads the log and opens the database at `path` through a copy-on-write view. Fails if they do not fit together.
+    /// Reads the log and opens the database at `path`. Fails if they do not fit together. Opening may repair either, so
+    /// it goes through a copy-on-write view that leaves the files unchanged.
     pub(crate) fn open(
         disk: &Arc<dyn Disk>,
         dirs: &Directories,
@@ -132,6 +136,7 @@ impl StoppedMember {
             commit: log.hard_state.commit.max(summary.index),
             ..log.hard_state
         };
+        // An unapplied entry may raise the cluster version, and with it the oldest etcd that can run the member.
         for change in log.entries.iter().filter_map(Change::of) {
             if let Change::Version(version) = change {
                 state.etcd_version_min = state.etcd_version_min.max(Version::parse(&version));
@@ -201,6 +206,7 @@ impl StoppedMember {
 }
 
 /// Returns the error for a database at `path` that is missing, or older than the snapshot after which the log begins.
+/// It is `StartFirst` if starting Quorate would recover from that, and `MissingSnapshot` otherwise.
 fn database_too_old(
     disk: &dyn Disk,
     dirs: &Directories,

@@ -126,7 +126,7 @@ struct MemberJson {
     is_promotion: bool,
 }
 
-/// Returns the nodes and the index of a v2 snapshot, which is JSON.
+/// Builds the tree of a v2 snapshot from its JSON, with the store's current index.
 pub(crate) fn restore(json: &[u8]) -> Result<MemoryTree, Failure> {
     let mut store = MemoryTree::default();
     let json: StoreJson = serde_json::from_slice(json)?;
@@ -167,7 +167,8 @@ pub(crate) fn apply(store: &mut MemoryTree, entry: &Entry) -> Applied {
         return change_members(store, &quorate_proto::decode(data)?);
     }
     if let Some(request) = decode_v2_request(data) {
-        // An `InternalRaftRequest` has a whole v2 request in place of the method.
+        // Field 2 is the method of a bare v2 request. In an `InternalRaftRequest`, the same field holds a whole v2
+        // request.
         let nested = decode_v2_request(&request.method);
         return apply_request(store, nested.unwrap_or(request));
     }
@@ -205,10 +206,11 @@ fn apply_request(store: &mut MemoryTree, request: Request) -> Applied {
         operation,
         value: request.value,
         is_dir: request.dir,
+        // The log has the absolute expiration. It is passed to `write` below as the current time, with a TTL of 0.
         ttl_s: (request.expiration_ns > 0).then_some(0),
         is_refresh: request.refresh,
     };
-    // `/1` is the root directory for clients, which only a write of a new child may name.
+    // `/1` is the root directory for clients, and is read-only. Only a request that creates a child in it may name it.
     let changes_root =
         write.path.as_bytes() == b"/1" && write.operation != Operation::CreateInOrder;
     if !changes_root {
@@ -234,6 +236,7 @@ fn change_members(store: &mut MemoryTree, change: &ConfChange) -> Applied {
     let removed = KeyPath::parse(format!("/0/removed_members/{id:x}").as_bytes())?;
     let context = change.context.clone().unwrap_or_default();
     let new: MemberJson = serde_json::from_slice(&context).unwrap_or_default();
+    // etcd rejects a change for a removed member, or one that reuses another member's peer URL.
     let was_removed = store.get(0, &removed, false).is_ok();
     if was_removed || is_url_in_use(store, &attributes, &new) {
         return Ok(());

@@ -50,6 +50,7 @@ pub(super) fn choose<'a>(
     if !is_only_older_intact {
         return Ok(newer_path);
     }
+    // The newer copy is damaged. The older one is used if the WAL has the entries that bring it up to date.
     let log = SalvagedLog::read(disk, &dirs.wal, None).map_err(Error::Wal)?;
     let applied = older.applied();
     let older_loses_nothing = applied == newer.applied()
@@ -69,7 +70,7 @@ fn readable<T>(path: &Path, read: Result<T, quorate_backend::Error>) -> Result<O
     }
 }
 
-/// Returns true if two files have different changes at one revision.
+/// Returns true if two files have different records for a revision that both can read.
 fn contradict(a: &mut Scanner, b: &mut Scanner) -> bool {
     let mut revisions = Vec::new();
     a.visit_keys(|scanned| {

@@ -25,8 +25,8 @@ pub(super) struct Replayed {
     pub(super) last_v2_index: u64,
 }
 
-/// Replays the entries after the snapshot to find the members (for etcd before 3.6), the v2 keys, and the
-/// highest cluster version that is not applied yet.
+/// Replays the entries after the snapshot to find the members (for etcd before 3.6), the v2 keys, the last applied v2
+/// request, and the highest cluster version that is not applied yet. Fails if that version is too new.
 pub(super) fn replay(
     disk: &dyn Disk,
     dirs: &Directories,
@@ -51,6 +51,7 @@ pub(super) fn replay(
             membership = Some(Membership::default());
         }
     }
+    // The v2 store is only as new as the snapshot, so it needs the applied entries too.
     let (_, unapplied) = log.split_after(summary.index);
     let entries = if uses_v2_store {
         &log.entries
@@ -100,7 +101,8 @@ fn read_v2_store(
         return Ok(None);
     }
     let path = dirs.snap.join(snapshot_file::name(log.snapshot));
-    // etcd 3.7 runs without the file, also in a cluster of an older version. etcd 3.4 does not.
+    // etcd 3.7 runs without the file, even in a cluster of an older version, so a missing file is accepted. Only for a
+    // database of etcd 3.4, which has no term, is it an error.
     if database.summary.term.is_some() && !exists(disk, &path)? {
         return Ok(None);
     }
@@ -113,8 +115,10 @@ fn read_v2_store(
     Ok(Some((json, membership, keys)))
 }
 
-/// Reads the log from an older snapshot that has a file, if etcd before 3.6 would read its members from there because
-/// the file of the newest snapshot is missing. Returns `None` otherwise, or if the log does not reach back that far.
+/// Reads the log again, starting at the newest snapshot whose file exists. etcd before 3.6 does the same to rebuild its
+/// members if the file of the newest snapshot is missing.
+///
+/// Returns `None` if that file exists, if the database has the members, or if the log does not reach back that far.
 ///
 /// Source: etcd v3.7.1 server/etcdserver/api/snap/snapshotter.go `LoadNewestAvailable`.
 pub(super) fn log_from_older_snapshot(

@@ -46,7 +46,7 @@ impl V2Keys {
         }
     }
 
-    /// Applies a log entry. If the tree cannot take it, the tree is given up, and only the upper bound of the count remains.
+    /// Applies a log entry. If it exceeds the limits of the tree, the tree is dropped, and only `count_max` remains.
     pub(super) fn apply(&mut self, entry: &Entry) {
         if let Some(Change::V2Key) = Change::of(entry) {
             self.count_max += 1;
@@ -64,8 +64,8 @@ impl V2Keys {
         }
     }
 
-    /// Returns the number of keys. While authentication is on, users and roles count too: without them, the v2 API
-    /// would be open to everybody.
+    /// Returns the number of keys, or an upper bound if there is no tree. While authentication is on, users and roles
+    /// count too: without them, the v2 API would be open to everybody.
     pub(crate) fn count(&self) -> u64 {
         self.dump().map_or(self.count_max, |dump| {
             let files = dump.nodes.values().filter(|node| !node.is_dir).count();
@@ -80,7 +80,8 @@ impl V2Keys {
 }
 
 /// Returns the entries that import the v2 store below `prefix`, to follow the entries of `plan`. Returns `None` if the
-/// store is empty, or if it is not certain that they would all succeed.
+/// store is empty or not a valid tree, if the cluster has other members, or if an alarm or existing keys might make
+/// them fail.
 pub(super) fn import_entries(
     disk: &dyn Disk,
     plan: &Plan,
@@ -112,13 +113,14 @@ pub(super) fn import_entries(
     Ok(Some(entries.collect()))
 }
 
-/// Encodes a transaction that is applied whether or not authentication is on. While it is on, the user `root` exists.
+/// Encodes a transaction with the request id `id` as coming from `root`, so that it is applied whether or not
+/// authentication is on. That user always exists while authentication is on.
 fn as_root(id: u64, txn: TxnRequest) -> Bytes {
     let request = InternalRaftRequest {
         header: Some(RequestHeader {
             id,
             username: "root".to_owned(),
-            // Only a revision below that of the store is rejected.
+            // A request is rejected only if its auth revision is below the store's, so the highest one always passes.
             auth_revision: u64::MAX,
         }),
         txn: Some(txn),
@@ -137,6 +139,7 @@ struct WithAlarm {
 /// Returns true if an entry that is not applied yet raises an alarm, may write below `prefix`, or changes the members
 /// without being committed.
 fn log_prevents_import(disk: &dyn Disk, plan: &Plan, prefix: &str) -> Result<bool, Error> {
+    // A backup without a log gets no import.
     let Some(log) = &plan.log else {
         return Ok(true);
     };

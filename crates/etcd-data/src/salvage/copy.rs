@@ -14,7 +14,8 @@ use super::earlier::EarlierState;
 use super::{BATCH_BYTES, MARK_KEY, Salvaged, decode_mark};
 use crate::database::COMPACTION_KEYS;
 
-/// Writes a new database with the same state as a [complete](Scanner::is_complete) file, which has `other_rows`.
+/// Writes a new database with the same state as a [complete](Scanner::is_complete) file, including its history.
+/// `other_rows` are its rows outside the table of keys.
 pub(super) fn copy_all(
     disk: &Arc<dyn Disk>,
     scanner: &mut Scanner,
@@ -45,8 +46,11 @@ pub(super) fn copy_all(
     })
 }
 
-/// Writes a new database with the current version of each key, and with `other_rows`. The keys come from `replayed` if there is one,
-/// and lost rows from `earlier`.
+/// Writes a new database with only the current version of each key, and with `other_rows`, the rows of the other
+/// tables.
+///
+/// The keys come from `replayed`, a database rebuilt from the WAL, if there is one, and otherwise from the damaged
+/// `scanner`. `earlier` supplies rows that are lost there.
 pub(super) fn copy_current(
     disk: &Arc<dyn Disk>,
     scanner: &mut Scanner,
@@ -59,7 +63,8 @@ pub(super) fn copy_current(
     let applied = scanner.applied();
     let mut salvaged = copy_keys(replayed.unwrap_or(scanner), earlier, &backend, i64::MAX)?;
     salvaged.revision = salvaged.revision.max(compact_revision(&other_rows));
-    // The salvage mark must differ from that of any earlier salvage.
+    // The salvage mark shows that the state has changed outside the log. It must differ from that of any earlier
+    // salvage.
     let previous_mark = other_rows
         .iter()
         .find(|(table, key, _)| *table == Table::Meta && key == MARK_KEY)
@@ -71,7 +76,7 @@ pub(super) fn copy_current(
     for key in COMPACTION_KEYS {
         other_rows.push(meta_row(key, compacted.as_bytes()));
     }
-    // With another digest, members that still have the lost keys notice the difference.
+    // The running digest is changed on purpose, so that members that still have the lost keys notice the difference.
     let digest = applied.digest / 2;
     commit(&backend, Applied { digest, ..applied }, other_rows)?;
     Ok(salvaged)
@@ -86,6 +91,7 @@ fn meta_row(key: &[u8], value: &[u8]) -> TableRow {
 }
 
 /// Copies the keys as they were at revision `end` to an empty database. A value that `scanner` cannot read is taken from `earlier`.
+/// Returns the revision reached, and the keys and revisions that are lost.
 pub(super) fn copy_keys(
     scanner: &mut Scanner,
     mut earlier: Option<EarlierState>,
@@ -114,7 +120,8 @@ fn create(disk: &Arc<dyn Disk>, scanner: &Scanner, path: &Path) -> Result<Backen
     Backend::open(Arc::clone(disk), path, options)
 }
 
-/// Copies rows, each given by its revision and whether it is a tombstone, to an empty database. Returns those that are lost.
+/// Copies rows, each given by its revision and whether it is a tombstone, to an empty database. `read` returns the
+/// record of a revision. Returns the revisions for which it has none.
 fn append(
     backend: &Backend,
     rows: impl IntoIterator<Item = (Revision, bool)>,
@@ -141,7 +148,8 @@ fn append(
     Ok(lost)
 }
 
-/// Completes a new database, durably. A later row replaces an earlier one with its key.
+/// Completes a new database: writes `other_rows` and the position `applied`, and flushes it. A later row replaces an
+/// earlier one with its key.
 fn commit(backend: &Backend, applied: Applied, other_rows: Vec<TableRow>) -> Result<(), Error> {
     let mut txn = backend.begin_apply(applied.index, applied.term);
     for (table, key, value) in other_rows {
@@ -187,6 +195,7 @@ fn current_versions(
             false => keys.insert(key, revision),
         };
     };
+    // Up to this revision, `earlier` restores the changes in a gap exactly, so they are not reported as lost.
     let exact_revision = earlier.map_or(0, |earlier| earlier.exact_revision);
     scanner.visit_keys(|scanned| match scanned {
         Scanned::Row {
@@ -198,6 +207,7 @@ fn current_versions(
                 apply(revision, key, tombstone);
             }
         }
+        // Unreadable rows lie between the revisions `after` and `before`. `None` is the start or the end of the table.
         Scanned::Gap { after, before } => {
             if after.is_some_and(|previous| previous.main > end) {
                 return;

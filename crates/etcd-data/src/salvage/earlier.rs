@@ -25,8 +25,11 @@ pub(super) struct EarlierState {
 }
 
 impl EarlierState {
-    /// Rebuilds the state at `path`. Returns `None`, and may leave a file, if the log has no earlier state, if `damaged` was salvaged
-    /// before, or if its readable rows contradict the result.
+    /// Rebuilds the state at `path` from the committed entries of `log`. `other_rows` are the rows of `damaged` outside
+    /// its table of keys.
+    ///
+    /// Returns `None`, and may leave a file, if the log has no earlier state, if `damaged` was salvaged before, or if
+    /// its readable rows contradict the result.
     pub(super) fn rebuild(
         disk: &Arc<dyn Disk>,
         log: &SalvagedLog,

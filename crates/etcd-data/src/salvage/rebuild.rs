@@ -18,8 +18,9 @@ pub(super) const SETTINGS: ApplySettings = ApplySettings {
     max_learners: 1,
 };
 
-/// Applies the log to a new database at `path`. `wanted` is the position of the damaged database, if that is readable. Returns
-/// `None`, and may leave a file, if the log lacks entries or leads to another running digest.
+/// Applies the log from its first entry to a new database at `path`, up to `wanted`, the position of the damaged
+/// database. Without `wanted`, it stops at the commit index. Returns `None`, and may leave a file, if the log lacks
+/// entries or leads to another running digest.
 ///
 /// # Errors
 /// The new database cannot be written.
@@ -48,6 +49,7 @@ pub(super) fn rebuild_up_to(
     last: u64,
     path: &Path,
 ) -> Result<Option<(Applied, Salvaged)>, AnyError> {
+    // `entries_after(0)` is the gapless run from index 1, and is empty if the log no longer has that entry.
     let (Some(identity), Some(end)) = (log.identity, log.entries_after(0).last()) else {
         return Ok(None);
     };
@@ -71,7 +73,8 @@ pub(super) fn rebuild_up_to(
     Ok(Some((backend.applied(), salvaged)))
 }
 
-/// Applies the entries that a database lacks, up to the index `last` or the first missing one, and updates its description.
+/// Applies the entries that a database lacks, up to the index `last` or the first missing one, and flushes it. Sets the
+/// resulting revision and number of keys in `salvaged`.
 ///
 /// # Errors
 /// The database cannot be written.
@@ -98,7 +101,8 @@ pub(super) fn apply_up_to(
     Ok(())
 }
 
-/// Returns true if the entries of a log follow the position of a database. The entry at that position may be lost.
+/// Returns true if the log continues a database at the position `applied`: the terms agree at that index. If the log
+/// has lost that entry, it suffices that the log goes on with no lower term, or is known to have reached that index.
 pub(crate) fn continues(log: &SalvagedLog, applied: Applied) -> bool {
     let first_at_or_after = log
         .entries

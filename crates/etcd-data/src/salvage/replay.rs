@@ -25,7 +25,10 @@ use super::rebuild::SETTINGS;
 /// Number of rows before the damage that are tried as the anchor.
 const ANCHORS_MAX: usize = 1_000;
 
-/// Writes all current keys to a new database at `path`, and opens it. Returns `None` if the entries do not prove them. May leave a file.
+/// Recovers the current keys of `damaged` by replaying `entries`, as the header of this module describes. Writes them
+/// to a new database at `path`, and opens it. `other_rows` are the rows of `damaged` outside its table of keys.
+///
+/// Returns `None` if the entries do not prove the keys. May leave a file.
 pub(super) fn replay(
     disk: &Arc<dyn Disk>,
     entries: &[Entry],
@@ -97,7 +100,8 @@ fn replayable_requests(entries: &[Entry]) -> (Vec<Request>, Vec<&Entry>) {
                     requests.push((request, entry));
                 }
             }
-            // Only the last permissions and alarms are known, so an earlier request may have been denied.
+            // Only the final permissions and alarms are known, so it is unknown whether the requests before this one
+            // were denied.
             _ => requests.clear(),
         }
     }
@@ -117,7 +121,7 @@ pub(super) fn entries_up_to(log: &SalvagedLog, last: u64) -> &[Entry] {
     runs.next_back().unwrap_or_default()
 }
 
-/// Returns true if an entry has a transaction that may read at an older revision.
+/// Returns true if an entry has a transaction with a range, at any depth, that reads at a revision below `revision`.
 pub(super) fn reads_before(entry: &Entry, revision: i64) -> bool {
     if !is_normal(entry) {
         return false;
@@ -142,7 +146,7 @@ pub(super) fn reads_before(entry: &Entry, revision: i64) -> bool {
     false
 }
 
-/// Returns true if a request may change which requests are denied.
+/// Returns true if a request changes alarms, users, roles or whether auth is enabled, and so which requests are denied.
 fn changes_rules(request: &InternalRaftRequest) -> bool {
     request
         .alarm
@@ -183,6 +187,7 @@ fn rows_from(scanner: &mut Scanner, first: i64) -> Vec<Option<Revision>> {
 }
 
 /// Returns an intact revision before the first damage, and the position in `requests` of the only request that can have made it.
+/// `rows` has the revisions of the database in order, with `None` for each gap.
 fn find_anchor(
     scanner: &mut Scanner,
     rows: &[Option<Revision>],
@@ -211,7 +216,7 @@ fn find_anchor(
             _ => break,
         }
     }
-    // The last revision may have further rows in the damage.
+    // The last readable revision may have further rows in the damaged part, so it is no candidate.
     let last_revision = before_damage.last().map_or(0, |row| row.main);
     let candidates = before_damage
         .iter()
@@ -237,7 +242,10 @@ fn puts_of(txn: &TxnRequest) -> Vec<&PutRequest> {
     puts.collect()
 }
 
-/// Adds users, roles, alarms and leases, including the leases that the requests revoke.
+/// Adds the users, roles, alarms and leases of `other_rows` to the replay's database, as its entry 1.
+///
+/// `other_rows` is the final state, which lacks the leases that `requests` revoke. These are recreated, so that the
+/// replayed puts can use them and the revocations delete their keys.
 fn add_other_rows(backend: &Backend, other_rows: &[TableRow], requests: &[Request]) {
     let mut txn = backend.begin_apply(1, 1);
     for (table, key, value) in other_rows

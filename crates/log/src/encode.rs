@@ -87,6 +87,7 @@ impl Fields {
         }
     }
 
+    /// Writes a list of texts as a JSON array.
     pub(crate) fn list(&mut self, key: &str, values: &[String]) {
         self.key(key);
         self.text.push('[');
@@ -111,6 +112,7 @@ pub(crate) fn line(format: Format, head: &Head<'_>, fields: &Fields) -> String {
     out
 }
 
+/// Appends a line in zap's JSON format, without its line feed.
 fn write_json(out: &mut String, head: &Head<'_>, fields: &Fields) {
     out.push_str("{\"level\":\"");
     out.push_str(head.level.as_str());
@@ -133,6 +135,7 @@ fn write_json(out: &mut String, head: &Head<'_>, fields: &Fields) {
     out.push('}');
 }
 
+/// Appends a line in zap's console format, without its line feed.
 fn write_console(out: &mut String, head: &Head<'_>, fields: &Fields) {
     push_rfc3339_micros(out, head.unix_micros);
     out.push('\t');

@@ -37,6 +37,7 @@ impl Journal {
     /// Creates the writer, and fails if no journal listens on the socket at `path`. `fallback` gets the lines that
     /// cannot be sent.
     pub(crate) fn open(path: &Path, fallback: Vec<Box<dyn Write + Send>>) -> io::Result<Self> {
+        // This connection only tests that a journal listens, and is dropped.
         UnixDatagram::unbound()?.connect(path).map_err(|error| {
             let path = path.display();
             let text = format!("can't find journal (dial unixgram {path}: connect: {error})");
@@ -85,11 +86,12 @@ impl Journal {
 }
 
 impl Write for Journal {
+    /// Sends each line as its own entry. A line that the journal rejects goes to the fallback outputs. Never fails.
     fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
         for line in String::from_utf8_lossy(lines).split_inclusive('\n') {
             if self.send(line.trim_end_matches('\n')).is_err() {
                 for output in &mut self.fallback {
-                    // The journal may still take the next line.
+                    // An error is ignored, so that the following lines are still sent.
                     let _ = output.write_all(line.as_bytes());
                 }
             }

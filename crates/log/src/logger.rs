@@ -69,7 +69,8 @@ impl Logger {
         Logger::start_with(options, &OutputOptions::default())
     }
 
-    /// Opens the outputs with further options, and starts the writer.
+    /// Opens the outputs with further options, and starts the writer. With a journal, the outputs only get the lines
+    /// that the journal does not accept.
     ///
     /// # Errors
     ///
@@ -141,7 +142,7 @@ impl Logger {
     }
 
     /// Queues a line, unless its level is disabled or sampling drops it. Never waits: if the queue is full, the line is
-    /// dropped.
+    /// dropped. A logger without a writer emits the record as a `tracing` event instead.
     pub fn write(&self, record: &Record) {
         if !self.is_enabled(record.level) {
             return;
@@ -168,6 +169,7 @@ impl Logger {
         let (done, wait) = sync_channel(1);
         let deadline = Instant::now() + FLUSH_WAIT;
         let mut message = Message::Flush(done);
+        // The channel has no send with a timeout, so a full queue is polled until the deadline.
         loop {
             match queue.try_send(message) {
                 Ok(()) => return wait.recv_timeout(FLUSH_WAIT).is_ok(),
@@ -195,7 +197,8 @@ impl Logger {
         Fields::new(self.shared.format)
     }
 
-    /// Encodes a line with these fields and queues it, unless sampling drops it. Does not check the level.
+    /// Encodes a line with these fields and queues it, unless sampling drops it. Does not check the level. `logger` is
+    /// the name of the component that logs, such as `raft`.
     pub(crate) fn write_fields(
         &self,
         level: Level,
@@ -274,7 +277,8 @@ struct Writer {
 }
 
 impl Writer {
-    /// Writes lines until the last logger is dropped.
+    /// Writes the queued lines to all outputs in batches, until the last logger is dropped. A flush request is answered
+    /// once the lines before it are written.
     fn run(mut self) {
         let mut batch = String::new();
         let mut flushes = Vec::new();

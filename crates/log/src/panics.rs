@@ -18,6 +18,7 @@ pub(crate) fn install(logger: Logger) {
             return;
         }
         write(&logger, info);
+        // If the line was not written in time, the default hook prints the panic directly.
         if !logger.flush() {
             default_hook(info);
         }

@@ -134,6 +134,7 @@ impl Record {
         }
     }
 
+    /// Encodes the fields into `out`, in the order in which they were added.
     pub(crate) fn write_fields(&self, out: &mut Fields) {
         for (key, field) in &self.fields {
             match field {

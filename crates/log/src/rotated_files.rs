@@ -42,7 +42,7 @@ impl Backups {
         self.directory().join(format!("{before}{time}{after}"))
     }
 
-    /// Removes the rotated files that exceed the limits of number or age.
+    /// Removes the rotated files that exceed the limits of number or age. For either, 0 means unlimited.
     pub(crate) fn prune(&self) -> io::Result<()> {
         let count_max = match self.rotation.max_backups {
             0 => usize::MAX,
@@ -179,7 +179,7 @@ fn compress(path: &Path) -> io::Result<()> {
         .truncate(true)
         .mode(metadata.mode());
     let target = options.open(&target_path)?;
-    // Only root can change the owner of a file.
+    // Errors are ignored, because only root can change the owner of a file.
     let _ = fchown(&target, Some(metadata.uid()), Some(metadata.gid()));
     let _ = target.set_permissions(metadata.permissions());
     let mut gzip = GzEncoder::new(target, Compression::default());

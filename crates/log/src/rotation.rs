@@ -80,8 +80,8 @@ impl RotatingFile {
         Ok(())
     }
 
-    /// Opens the file for appending, without compression. `now_micros` is the clock for the names and ages of rotated
-    /// files.
+    /// Opens the file for appending, without compression of rotated files. `now_micros` is the clock for their names
+    /// and ages.
     fn with_clock(path: &Path, rotation: &Rotation, now_micros: fn() -> u64) -> io::Result<Self> {
         let file = open_for_append(path)?;
         let metadata = file.metadata()?;
@@ -119,7 +119,7 @@ impl RotatingFile {
             // If the channel is full, the compressor runs again anyway, and finds this file too.
             let _ = compressor.try_send(());
         } else {
-            // Old files that cannot be removed are no reason to lose lines.
+            // An error is ignored: logging must continue even if old files cannot be removed.
             let _ = self.backups.prune();
         }
         Ok(())
@@ -127,6 +127,7 @@ impl RotatingFile {
 }
 
 impl Write for RotatingFile {
+    /// Appends bytes. Rotates the file first if they would exceed its size limit, unless it is still empty.
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.follows_path {
             self.reopen_if_moved()?;
@@ -134,7 +135,7 @@ impl Write for RotatingFile {
         let is_full =
             self.len > 0 && self.len + bytes.len() as u64 > self.backups.rotation.max_bytes;
         if is_full && self.is_regular_file {
-            // If the file cannot be renamed, a file that is too large is better than no log.
+            // If rotation fails, the file grows beyond its limit, so that no lines are lost.
             let _ = self.rotate();
         }
         let written = self.file.write(bytes)?;

@@ -42,7 +42,8 @@ impl Sampler {
 }
 
 impl Counter {
-    /// Counts one message in the current period. Returns the number of messages in this period.
+    /// Counts one message, and begins a new period if the last one is over. Returns the number of messages in this
+    /// period.
     fn count(&self, now_micros: u64) -> u64 {
         let resets_at = self.resets_at_micros.load(Relaxed);
         if resets_at > now_micros {

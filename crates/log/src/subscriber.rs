@@ -52,6 +52,8 @@ impl tracing::Subscriber for Subscriber {
         })
     }
 
+    /// Encodes an event as a log line, and queues it. An event from another crate gets that crate's name as its logger
+    /// name.
     fn event(&self, event: &Event<'_>) {
         let metadata = event.metadata();
         let mut visitor = Visitor {

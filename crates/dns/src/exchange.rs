@@ -36,7 +36,8 @@ pub(crate) fn random() -> u64 {
     RandomState::new().hash_one(0)
 }
 
-/// Builds a recursive query with a random id; `None` if it cannot be encoded.
+/// Builds a recursive query with a random id, which announces `DATAGRAM_BYTES_MAX` through EDNS. Returns `None` if it
+/// cannot be encoded.
 fn query(name: &Name<Vec<u8>>, kind: Rtype) -> Option<Message<Vec<u8>>> {
     let mut message = MessageBuilder::new_vec();
     let [high, low, ..] = random().to_be_bytes();

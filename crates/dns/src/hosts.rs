@@ -18,7 +18,8 @@ pub(crate) fn addresses(text: &str, name: &str) -> Vec<IpAddr> {
         .collect()
 }
 
-/// Returns the pairs of an address and a name. Lines without an address are skipped.
+/// Returns the pairs of an address and a name in a hosts file. Comments, and lines without a valid address, are
+/// skipped.
 fn entries(text: &str) -> impl Iterator<Item = (IpAddr, &str)> {
     let lines = text.lines().filter_map(|line| {
         let mut words = line.split('#').next()?.split_whitespace();

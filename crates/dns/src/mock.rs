@@ -52,6 +52,7 @@ impl MockServer {
         for _ in 0..BIND_ATTEMPTS_MAX {
             let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
             let address = listener.local_addr()?;
+            // The port is free for TCP, but may be in use for UDP. Another one is tried then.
             let Ok(socket) = UdpSocket::bind(address).await else {
                 continue;
             };

@@ -36,7 +36,8 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    /// Parses the address of a name server. One of IPv6 may have a zone: the name or the index of an interface.
+    /// Parses the address of a name server. An IPv6 address may end in `%zone`, with the name or the index of an
+    /// interface.
     fn server(&self, text: &str) -> Option<SocketAddr> {
         let Some((address, zone)) = text.split_once('%') else {
             return Some((text.parse::<IpAddr>().ok()?, DNS_PORT).into());
@@ -60,8 +61,9 @@ impl Host {
 }
 
 impl ResolvConf {
-    /// Parses the file. Like Go, it skips everything that it does not know, and falls back to a name server on this machine,
-    /// and to the domain of its name. Source: Go 1.26 net/dnsconfig_unix.go `dnsReadConfig`.
+    /// Parses the file. Like Go, it skips everything that it does not know. Without a name server it uses localhost,
+    /// and without a search domain it uses the domain of the `host`'s name. Source: Go 1.26 net/dnsconfig_unix.go
+    /// `dnsReadConfig`.
     pub(crate) fn parse(text: &str, host: &Host) -> Self {
         let mut conf = Self {
             servers: Vec::new(),
@@ -103,7 +105,9 @@ impl ResolvConf {
         conf
     }
 
-    /// Returns the names to ask for, in order, each with a trailing dot.
+    /// Returns the names to query for `name`, in order, each with a trailing dot. A name that ends with a dot is the
+    /// only one. Any other is tried in each search domain, and by itself: first if it has at least `ndots` dots, and
+    /// otherwise last.
     pub(crate) fn candidates(&self, name: &str) -> Vec<String> {
         if name.ends_with('.') {
             return vec![name.to_owned()];

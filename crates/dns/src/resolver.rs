@@ -170,7 +170,8 @@ impl Resolver {
         ))
     }
 
-    /// Returns the settings of `/etc/resolv.conf`, or the defaults with this resolver's own server if it has one.
+    /// Returns the settings of `/etc/resolv.conf`. If this resolver has its own server, returns the default settings
+    /// with only that server.
     fn conf(&self) -> ResolvConf {
         let Some(server) = self.server else {
             let host = Host {
@@ -192,9 +193,11 @@ enum Record {
     Srv(Srv),
 }
 
-/// Asks the servers in turn, until one has the records or says that there are none. Returns the last server with its result.
+/// Asks the servers in turn, for up to `conf.attempts` rounds, until one has the records or says that there are none.
+/// Returns the server that was asked last, with its result.
 ///
-/// A server that fails moves to the end of the list. Otherwise its timeouts for all search domains could use up `LOOKUP_TIMEOUT`.
+/// A server that fails moves to the end of `conf.servers`, so that later names try it last. Otherwise its timeouts for
+/// all search domains could use up `LOOKUP_TIMEOUT`.
 async fn ask_servers(
     conf: &mut ResolvConf,
     name: &Name<Vec<u8>>,
@@ -218,8 +221,8 @@ async fn ask_servers(
     last_failure
 }
 
-/// Returns the records of this kind in a response, or `NotFound` if there are none. A name that is no host name is left out,
-/// since it would end up in URLs and logs.
+/// Returns the records of this kind in a response, or `NotFound` if there are none. A PTR or SRV record whose target is
+/// not a valid host name is left out, since that name would end up in URLs and logs.
 fn records(response: &Message<Vec<u8>>, kind: Rtype) -> io::Result<Vec<Record>> {
     match response.header().rcode() {
         Rcode::NOERROR => {}

@@ -66,7 +66,8 @@ impl SharedLookups<SocketAddr> {
 }
 
 impl SharedLookups<String> {
-    /// Returns reverse lookups of IP addresses.
+    /// Returns reverse lookups of IP addresses. Each runs on a lookup thread, which has no tokio runtime, and so builds
+    /// its own.
     pub fn of_addresses() -> Self {
         Self::new(|address| {
             let address: IpAddr = address.parse().map_err(io::Error::other)?;
@@ -87,7 +88,8 @@ impl<T: Clone + Send + Sync + 'static> SharedLookups<T> {
         }
     }
 
-    /// Starts or joins the lookup of `name`, and returns its answer. If it is slow, returns the previous answer if there is one.
+    /// Starts or joins the lookup of `name`, and returns its answer. Once that lookup has run for `FRESH_WAIT`, returns
+    /// the previous answer instead, if there is one younger than `ANSWER_AGE_MAX`.
     ///
     /// # Errors
     /// If the lookup fails, or cannot be started.
@@ -96,6 +98,7 @@ impl<T: Clone + Send + Sync + 'static> SharedLookups<T> {
     /// Cancel safe: the lookup continues.
     pub async fn lookup(&self, name: &str) -> io::Result<Vec<T>> {
         let (mut receiver, since) = self.start(name)?;
+        // The start time identifies the lookup. A different value means that it has ended, even if the next has begun.
         let has_ended = |lookup: &Lookup<T>| lookup.running_since != Some(since);
         let is_slow = timeout_at(since + FRESH_WAIT, receiver.wait_for(has_ended))
             .await
@@ -113,10 +116,12 @@ impl<T: Clone + Send + Sync + 'static> SharedLookups<T> {
         }
     }
 
-    /// Starts a lookup unless one is running. Returns the state of the name, and the start of its lookup.
+    /// Starts a lookup of `name` on the thread pool, unless one is running. Returns a receiver of the name's state, and
+    /// the time at which its lookup began.
     fn start(&self, name: &str) -> io::Result<(watch::Receiver<Lookup<T>>, Instant)> {
         let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
         if names.len() >= NAMES_MAX && !names.contains_key(name) {
+            // Make room by forgetting the answers of all names without a running lookup.
             names.retain(|_, lookup| lookup.borrow().running_since.is_some());
             if names.len() >= NAMES_MAX {
                 return Err(io::Error::other("too many lookups are running"));

@@ -27,6 +27,7 @@ pub(crate) fn sort(records: &mut [Srv], mut random: impl FnMut() -> u64) {
             let Some(point) = random().checked_rem(total_weight) else {
                 break;
             };
+            // Pick the record whose share of the total weight contains the random point.
             let mut running_sum = 0;
             let chosen = unplaced.iter().position(|record| {
                 running_sum += u64::from(record.weight);

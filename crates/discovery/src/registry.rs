@@ -30,8 +30,9 @@ impl Registry {
         }
     }
 
-    /// Adds a member in the order of registration, and keeps only the `size` oldest. The error is the log message for
-    /// an invalid or duplicate member.
+    /// Adds a member in the order of registration (`create_revision`), and keeps only the `size` oldest. `key` and
+    /// `urls` are its key and value in the discovery service. The error is the log message for an invalid or duplicate
+    /// member.
     pub(crate) fn add(
         &mut self,
         key: &str,

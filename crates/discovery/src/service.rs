@@ -80,6 +80,7 @@ impl Default for ServiceOptions {
 }
 
 impl fmt::Debug for ServiceOptions {
+    /// Leaves out the password.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ServiceOptions")
             .field("endpoints", &self.endpoints)
@@ -141,6 +142,7 @@ impl<'a> Discovery<'a> {
         settings.keepalive_time = options.keepalive_time;
         settings.keepalive_timeout = options.keepalive_timeout;
         settings.max_response_bytes = RESPONSE_BYTES_MAX;
+        // The client does not log in if the name or the password is empty.
         settings.credentials = Some(Credentials::Password {
             name: options.user.clone(),
             password: options.password.clone(),
@@ -153,6 +155,7 @@ impl<'a> Discovery<'a> {
             let error = warning.fields.iter().find(|(name, _)| *name == "error");
             tracing::warn!(error = error.map(|(_, text)| *text), "{}", warning.message);
         };
+        // An endpoint is resolved first, so that a slow resolver does not use up the deadline of the first call.
         settings.prefetch_addresses().await;
         let client = Client::new(settings)
             .await
@@ -176,14 +179,14 @@ impl<'a> Discovery<'a> {
         self.wait_for_cluster(&key).await
     }
 
-    /// Puts this member's URLs under `key`, and retries until that succeeds.
+    /// Puts `member`, this member's name and URLs, under `key`, and retries until that succeeds.
     async fn register(&mut self, key: &str, member: &str) {
         let request = PutRequest {
             key: key.to_owned().into(),
             value: member.to_owned().into(),
             ..PutRequest::default()
         };
-        // A second put changes neither the value nor the revision of creation.
+        // Retrying is safe: a second put changes neither the value nor the create revision, which orders the members.
         while let Err(error) = self
             .client
             .call::<_, PutResponse>("KV/Put", &request, self.deadline(), RetryPolicy::Repeatable)
@@ -228,8 +231,8 @@ impl<'a> Discovery<'a> {
         }
     }
 
-    /// Reads the cluster size and the registered members, and retries failed requests. Also returns the revision of the
-    /// members.
+    /// Reads the cluster size and the registered members, and retries failed requests. Also returns the revision at
+    /// which the members were read, after which a watch continues.
     async fn read(&mut self) -> Result<(Registry, i64), Error> {
         loop {
             if let Some(size) = self.read_size().await?
@@ -300,7 +303,8 @@ impl<'a> Discovery<'a> {
             "found-peers" = registry.len(),
             "waiting for peers from discovery service"
         );
-        // A server that is cut off from its cluster would never send an event. It ends a stream that needs a leader.
+        // A server that is cut off from its cluster would never send an event. With this flag it ends the stream
+        // instead.
         let requires_leader = true;
         let opened = self
             .client
@@ -358,6 +362,7 @@ impl<'a> Discovery<'a> {
         }
     }
 
+    /// Reads the keys from `key` up to `end`, or only `key` if `end` is empty.
     async fn range(&self, key: Vec<u8>, end: Vec<u8>) -> Result<RangeResponse, CallError> {
         let request = RangeRequest {
             key: key.into(),
@@ -384,6 +389,7 @@ impl<'a> Discovery<'a> {
             .saturating_mul(1 << (self.failures - 1));
         let backoff = GoDuration::from_nanos(i64::try_from(pause.as_nanos()).unwrap_or(i64::MAX));
         log!(warn, self.options, reason, %backoff, "retry connecting to discovery service");
+        // The next request then tries the next endpoint.
         self.client.drop_channel();
         tokio::time::sleep(pause).await;
     }

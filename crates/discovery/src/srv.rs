@@ -39,7 +39,8 @@ pub struct SrvCluster {
     pub peer_server_name: Option<String>,
 }
 
-/// Returns the members in the records of `_etcd-server-ssl._tcp` and `_etcd-server._tcp`.
+/// Returns the cluster in the SRV records of `_etcd-server-ssl._tcp` and `_etcd-server._tcp`. Records have no member
+/// names, so this member gets its configured name, and the others get numbers.
 ///
 /// Differs from etcd, which numbers the members of both services from 0, and so merges two members into one.
 ///
@@ -53,7 +54,7 @@ pub struct SrvCluster {
 pub fn srv_cluster(options: &SrvOptions) -> Result<SrvCluster, Error> {
     let members = block_on(all_members(options))?;
     let mut pairs = Vec::new();
-    // The other members are named 0, 1, 2 and so on, without this member's own name.
+    // The other members are named 0, 1, 2 and so on. A number that equals this member's own name is skipped.
     let mut numbered_names = (0u32..)
         .map(|number| number.to_string())
         .filter(|name| *name != options.name);
@@ -79,7 +80,8 @@ pub fn srv_cluster(options: &SrvOptions) -> Result<SrvCluster, Error> {
     })
 }
 
-/// Returns the URLs in the records of `_etcd-client-ssl._tcp`, and then those of `_etcd-client._tcp`. Their hosts end with a dot.
+/// Returns the URLs in the records of `_etcd-client-ssl._tcp`, and then those of `_etcd-client._tcp`, in `domain`.
+/// Their hosts end with a dot. `service_name`, unless empty, is appended to both service names after a dash.
 ///
 /// # Errors
 ///
@@ -180,8 +182,11 @@ async fn resolve_own_urls(options: &SrvOptions) -> Result<Vec<(SocketAddr, &Url)
     Ok(resolved)
 }
 
-/// Returns the members in the SRV records of one service. `own_addresses` has this member's resolved addresses and URLs, to
-/// recognize its record. A record that cannot be used is an error only if there is no other.
+/// Returns the members in the SRV records of one service, with URLs of `scheme`. `own_addresses` has this member's
+/// resolved addresses and URLs, to recognize its record.
+///
+/// A record is skipped if its host has no address, or if it is this member's but has another scheme than its advertised
+/// URL. That is an error only if no record remains.
 async fn members(
     options: &SrvOptions,
     own_addresses: &[(SocketAddr, &Url)],

@@ -117,10 +117,12 @@ impl KeyQueue {
         }
     }
 
-    /// Reads from the response to [`KeyQueue::add`] the lease's key, and whether it is the oldest one in the queue.
+    /// Interprets the response to [`KeyQueue::add`]: returns the lease's key, whether it is the oldest one in the
+    /// queue, and its value if it already existed.
     pub fn added(&self, lease: i64, response: &TxnResponse) -> Added {
         let header = response.header.unwrap_or_default();
-        // The first operation has a key only if that existed before. Otherwise this transaction has created it.
+        // The first operation returns a key only in the failure branch, where it already existed. Otherwise this
+        // transaction has created the key, at the revision in the header.
         let existing = first_kv(response, 0);
         let create_revision = existing.map_or(header.revision, |kv| kv.create_revision);
         let oldest = first_kv(response, 1);
@@ -155,6 +157,7 @@ impl QueuedKey {
     /// Reads from the response to [`KeyQueue::find`] whether this key is the oldest, is deleted, or waits for another.
     pub fn position(&self, response: &TxnResponse) -> Position {
         let own = first_kv(response, 0);
+        // A key with another create revision was deleted and created again, and has lost its place in the queue.
         if own.is_none_or(|own| own.create_revision != self.create_revision) {
             return Position::Deleted;
         }

@@ -102,7 +102,8 @@ fn decode_txn(data: &Bytes) -> Result<TxnRequest, DecodeError> {
 
 /// Merges the encoded `data` into a transaction at nesting depth `level`.
 ///
-/// This function and [`merge_operation`] call each other. They keep no message on the stack, so that each level needs little.
+/// This function and [`merge_operation`] call each other for each level. They keep no message on the stack, and their
+/// helpers are never inlined, so that each level needs little stack space.
 fn merge_txn(txn: &mut TxnRequest, data: Bytes, level: usize) -> Result<(), DecodeError> {
     if level > NESTED_TXNS_MAX {
         return Err(DecodeError::TooDeep);
@@ -133,8 +134,9 @@ fn push_operation(branch: &mut Vec<RequestOp>) -> &mut RequestOp {
     branch.push_mut(RequestOp::default())
 }
 
-/// Merges the encoded `data` into an operation of a transaction at nesting depth `level`. If it has several requests, the last one
-/// counts, but consecutive ones of the same kind are merged. A request that is replaced must be valid, too.
+/// Merges the encoded `data` into an operation of a transaction at nesting depth `level`. As for any Protobuf `oneof`,
+/// the last of several requests counts, and consecutive ones of the same kind are merged. A request that is replaced
+/// must be valid, too.
 fn merge_operation(op: &mut RequestOp, data: Bytes, level: usize) -> Result<(), DecodeError> {
     for field in Fields(data) {
         match field? {
@@ -191,8 +193,9 @@ fn merge<M: Decodable>(mut message: M, data: Bytes) -> Result<M, DecodeError> {
     Ok(message)
 }
 
-/// Appends to `out` the known fields of `data` that have the expected wire type. `message` is the full name of the
-/// message type, and `levels` limits the nesting.
+/// Appends to `out` the known fields of `data` that have the expected wire type, so that `prost` accepts the result.
+/// Nested messages are filtered the same way. `message` is the full name of the message type, and `levels` limits the
+/// nesting.
 fn copy_known_fields(
     message: &str,
     data: Bytes,
@@ -256,7 +259,7 @@ impl Fields {
         }
     }
 
-    /// Returns the next value, which must not be a group.
+    /// Consumes the next value, and returns its encoded bytes. Fails for a group, and for a value that is cut off.
     fn value(&mut self, wire: WireType) -> Result<Bytes, DecodeError> {
         let mut after_varint = self.0.clone();
         let mut read_varint =

@@ -5,12 +5,14 @@ use prost::encoding::WireType;
 use crate::decode::{Fields, OP_TXN, TXN_COMPARE, TXN_FAILURE, TXN_SUCCESS};
 use crate::etcdserverpb::{Compare, RequestOp};
 
-/// Returns the memory of the lists of comparisons and operations in a `TxnRequest`, at all levels. Keys and values share the memory
-/// of the request. A malformed part counts as far as it can be decoded.
+/// Returns the bytes of memory that the lists of comparisons and operations of an encoded `TxnRequest` take once it is
+/// decoded, at all levels. Keys and values do not count, because they share the request's buffer. A malformed part
+/// counts as far as it can be decoded.
 #[must_use]
 pub fn decoded_txn_bytes(request: &Bytes) -> usize {
     let mut bytes = 0;
-    // The stack of nested transactions takes less memory than their decoded form.
+    // Nested transactions wait in this list instead of being visited recursively. It takes less memory than their
+    // decoded form.
     let mut nested = Vec::new();
     let mut next = Some(request.clone());
     while let Some(txn) = next {

@@ -171,6 +171,7 @@ impl Descriptors {
                 types.add(&file.package, message);
             }
         }
+        // A descriptor refers to a type by its full name with a leading dot.
         let index_of = |name: &str| types.messages.get(name.trim_start_matches('.')).copied();
         let mut methods = BTreeMap::new();
         for file in &set.file {
@@ -219,6 +220,7 @@ impl<'a> Types<'a> {
         self.declared.push((name, message));
     }
 
+    /// Registers enum types. `scope` is the full name of their package or parent message.
     fn add_enums(&mut self, scope: &str, enums: &[EnumType]) {
         for declared in enums {
             let name = format!("{scope}.{}", declared.name);
@@ -250,7 +252,9 @@ impl<'a> Types<'a> {
         }
     }
 
+    /// Builds the descriptor of a field, and resolves its type.
     fn describe_field(&self, field: &Field) -> FieldDescriptor {
+        // `LABEL_REPEATED` in `FieldDescriptorProto`.
         const REPEATED: i32 = 3;
         FieldDescriptor {
             number: field.number.cast_unsigned(),

@@ -68,7 +68,9 @@ impl Field {
             9 => return FieldKind::Text,
             11 => return FieldKind::Message(self.type_name.trim_start_matches('.').to_owned()),
             12 => return FieldKind::Bytes,
+            // `double`, `fixed64` and `sfixed64`.
             1 | 6 | 16 => WireType::SixtyFourBit,
+            // `float`, `fixed32` and `sfixed32`.
             2 | 7 | 15 => WireType::ThirtyTwoBit,
             _ => WireType::Varint,
         };

@@ -71,7 +71,8 @@ fn without_mark(mut text: Vec<u8>) -> Vec<u8> {
     text
 }
 
-/// Converts an input that begins with a byte order mark of UTF-16, as PowerShell writes it. Passes on any other input.
+/// Returns the input as UTF-8. An input that begins with a UTF-16 byte order mark, as PowerShell writes it, is read to
+/// its end and converted, including the mark. Any other input is passed on unchanged.
 fn as_utf8(input: impl io::Read + 'static) -> io::Result<Box<dyn BufRead>> {
     let mut input = io::BufReader::new(input);
     // No text in UTF-8 begins with one of these bytes.
@@ -84,11 +85,13 @@ fn as_utf8(input: impl io::Read + 'static) -> io::Result<Box<dyn BufRead>> {
     let mut bytes = Vec::new();
     input.read_to_end(&mut bytes)?;
     let (pairs, odd_byte) = bytes.as_chunks();
-    let is_framed = bytes.starts_with(&mark) && odd_byte.is_empty();
+    let has_mark_and_even_len = bytes.starts_with(&mark) && odd_byte.is_empty();
     let units: Vec<u16> = pairs.iter().map(|&pair| decode_unit(pair)).collect();
     match String::from_utf16(&units) {
-        // UTF-32 can begin with the same mark, and then decodes to text with NUL characters.
-        Ok(text) if is_framed && !text.contains('\0') => Ok(Box::new(io::Cursor::new(text))),
+        // UTF-32 can begin with the same mark. It decodes to text with NUL characters, so such text is rejected.
+        Ok(text) if has_mark_and_even_len && !text.contains('\0') => {
+            Ok(Box::new(io::Cursor::new(text)))
+        }
         _ => Err(io::Error::other("the text is neither UTF-8 nor UTF-16")),
     }
 }

@@ -21,7 +21,8 @@ pub(crate) fn write(level: &str, message: &str, fields: &[(&str, &str)]) {
     write_values(level, message, &values.collect::<Vec<_>>());
 }
 
-/// Works like [`write()`], with fields of any type.
+/// Writes a log line whose fields can be any JSON value: as tab-separated columns in etcdutl's format, and otherwise as
+/// one JSON object.
 pub(crate) fn write_values(level: &str, message: &str, fields: &[(&str, &dyn Json)]) {
     let since_epoch = SystemTime::now()
         .duration_since(UNIX_EPOCH)

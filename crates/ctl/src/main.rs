@@ -22,6 +22,8 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 use std::process::ExitCode;
 
+/// Runs the Bitnami script or the command line that the program's name selects. A failure is printed, and sets the exit
+/// status.
 fn main() -> ExitCode {
     quorate_dns::use_builtin_lookups();
     let mut args: Vec<Vec<u8>> = std::env::args_os().map(OsString::into_vec).collect();
@@ -30,6 +32,7 @@ fn main() -> ExitCode {
     } else {
         args.remove(0)
     };
+    // As PID 1 of a container, the program ignores SIGINT and SIGTERM unless it installs a handler.
     let outcome = run::interrupt::end_init_on_signal().and_then(|()| {
         match run::bundled::main(&program, &args) {
             Some(script_outcome) => script_outcome,

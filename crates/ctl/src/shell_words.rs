@@ -57,6 +57,7 @@ fn quoted_len(text: &[u8]) -> Option<usize> {
     loop {
         match text.get(at)? {
             b'"' => return Some(at + 1),
+            // A backslash escapes the next byte, which must not be a line feed.
             b'\\' if *text.get(at + 1)? != b'\n' => at += 2,
             b'\\' => return None,
             _ => at += 1,

@@ -43,7 +43,7 @@ pub(crate) fn print_or_end(bytes: &[u8]) -> Outcome {
 
 /// Writes all bytes to standard output. Returns false if it is a pipe that its reader has closed.
 fn write_output(mut bytes: &[u8]) -> Outcome<bool> {
-    // The standard library would report success for a descriptor that is not open for writing.
+    // The descriptor is written directly, because Rust's `Stdout` reports success if it is not open for writing.
     let out = io::stdout().lock();
     while !bytes.is_empty() {
         let error = match rustix::io::write(&out, bytes) {
@@ -95,6 +95,7 @@ pub(crate) fn show_progress(text: &str) {
 /// output is a closed pipe.
 pub(crate) fn print_frame(frame: &[u8]) -> Outcome<bool> {
     let out = io::stdout();
+    // On a terminal, the escape sequences move the cursor to the top left and clear the screen.
     let (before, after): (&[u8], &[u8]) = if out.is_terminal() {
         (b"\x1b[H\x1b[J", b"")
     } else {
@@ -159,7 +160,8 @@ fn escape_for_stream<'a>(
     }
 }
 
-/// Escapes control characters, except those in `kept`, and bytes that are not UTF-8.
+/// Escapes control characters, except those in `kept`, and bytes that are not UTF-8. If `kept` is empty, also escapes
+/// invisible characters.
 fn escape_controls(bytes: &[u8], kept: &[char]) -> Vec<u8> {
     let mut out = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {

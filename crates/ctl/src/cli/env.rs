@@ -45,6 +45,7 @@ pub(crate) fn apply(
             used.push(name.into_bytes());
         } else if let Some(value) = value_of(flag.name) {
             flags.set(flag.name, value);
+            // `set` ignores an invalid value, and the flag then still does not count as given.
             if !flags.is_given(flag.name) {
                 let message = "ignoring environment variable with an invalid value";
                 log::write("warn", message, &[("environment-variable", &name)]);

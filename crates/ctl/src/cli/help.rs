@@ -24,7 +24,7 @@ pub(crate) fn help(chosen: &Chosen, program: &str) -> String {
     )
 }
 
-/// Returns the usage of a command with its subcommands and flags.
+/// Returns the usage of a command: its syntax, its subcommands, its own flags, and the flags that it inherits.
 pub(crate) fn usage(chosen: &Chosen, program: &str) -> String {
     let command = chosen.command();
     let full_name = chosen.full_name(program);

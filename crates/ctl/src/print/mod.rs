@@ -248,7 +248,8 @@ impl Printer {
         )
     }
 
-    /// Formats a response that is one line in the simple format, and only a header in the fields format.
+    /// Formats a response that has no data to show. The simple format prints `line`, the fields format prints `header`,
+    /// and JSON and Protobuf print `message`.
     pub(crate) fn line<M: Message + Json>(
         &self,
         message: &M,
@@ -319,6 +320,7 @@ impl Printer {
         self.format_message(answer, simple, None)
     }
 
+    /// Formats the member list. With `--hex`, the JSON format has the IDs as hexadecimal strings.
     pub(crate) fn member_list(&self, answer: &MemberListResponse) -> Printed {
         if self.format == Format::Table {
             return Ok(table::render(&table::MEMBER_HEADS, &table::members(answer)));

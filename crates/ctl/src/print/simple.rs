@@ -128,6 +128,7 @@ pub(super) fn lease_keep_alive(answer: &LeaseKeepAliveResponse, out: &mut Vec<u8
 /// Writes the granted and the remaining TTL of a lease, and its attached keys if `keys` is true. For an expired lease,
 /// writes only that it has expired.
 pub(super) fn lease_time_to_live(answer: &LeaseTimeToLiveResponse, keys: bool, out: &mut Vec<u8>) {
+    // A server reports a lease that does not exist with these two values.
     if answer.granted_ttl == 0 && answer.ttl == -1 {
         line!(out, "lease {:016x} already expired", answer.id);
         return;

@@ -41,6 +41,7 @@ pub(super) const BACKUP_HEADS: [&str; 5] =
 /// Returns one table row for each member.
 pub(super) fn members(answer: &MemberListResponse) -> Vec<Vec<String>> {
     let row = |member: &quorate_proto::etcdserverpb::Member| {
+        // A member publishes its name when it first starts.
         let status = if member.name.is_empty() {
             "unstarted"
         } else {
@@ -146,9 +147,10 @@ pub(crate) fn render(heads: &[&str], rows: &[Vec<String>]) -> Vec<u8> {
             *width = cell.chars().count().max(*width);
         }
     }
-    // The escapes are box-drawing characters: corners and junctions for a rule, and these two lines.
+    // The Unicode escapes in this function are box-drawing characters: these two lines, corners and junctions.
     const HORIZONTAL: &str = "\u{2500}";
     const VERTICAL: char = '\u{2502}';
+    // Returns a horizontal line across all columns.
     let rule = |left: &str, junction: &str, right: &str| {
         // A cell has a space on each side.
         let parts: Vec<String> = widths

@@ -60,7 +60,8 @@ impl fmt::Display for Loss {
 }
 
 impl Loss {
-    /// Logs the reason, and returns a failure with etcdctl's `message`, which has none.
+    /// Logs why the key was lost, and returns a failure with `message`. That is etcdctl's text, which does not give the
+    /// reason.
     fn into_failure(self, message: &str) -> Failure {
         log::write("warn", "session ended", &[("reason", &self.to_string())]);
         Failure::error(message)
@@ -99,7 +100,7 @@ impl<'a> Holder<'a> {
                 Err(failure) => failure,
             },
         };
-        // If this fails, the key is deleted with its lease.
+        // The key leaves the queue now. If its deletion fails, it is deleted when its lease expires.
         let _ = holder.release(ctx.deadline()).await;
         Err(failure)
     }
@@ -113,7 +114,7 @@ impl<'a> Holder<'a> {
         ttl: i64,
         expired_message: &str,
     ) -> Outcome<(Holder<'a>, bool)> {
-        // A lease whose response is lost has no key, and expires.
+        // The grant is safe to retry: if a response is lost, that lease never gets a key, and expires.
         let request = LeaseGrantRequest { ttl, id: 0 };
         let granted = retry::call(&ctx.client, "Lease/LeaseGrant", &request).await;
         let LeaseGrantResponse { id, .. } = granted.map_err(to_failure)?;
@@ -162,7 +163,7 @@ impl<'a> Holder<'a> {
     }
 
     /// Renews the lease and watches the key until one of them is lost. If no renewal is confirmed, it returns
-    /// [`Validity::margin`] before another one can become the holder.
+    /// [`Validity::margin`] before the lease can expire, so that this holder can stop before the next one begins.
     pub(super) async fn hold(&mut self) -> Loss {
         tokio::select! {
             end = &mut self.lease_ended => Loss::Lease(end),
@@ -205,6 +206,8 @@ impl<'a> Holder<'a> {
 
     /// Deletes the key, which gives up the lock or the leadership. Does not revoke the lease. The inner result is an error if
     /// the key was gone already.
+    ///
+    /// Until `deadline`, a failed deletion is retried, and a slow one is also sent to the next endpoint.
     pub(super) async fn release(&self, deadline: Option<Instant>) -> Outcome<Result<(), Loss>> {
         let client = &self.key.ctx.client;
         let delete = self.key.entry.delete();
@@ -212,13 +215,15 @@ impl<'a> Holder<'a> {
         let sent = Cell::new(0);
         let attempt = || async {
             loop {
+                // Connecting first keeps an attempt that still waits for a connection out of `sent`.
                 client.endpoint(None).await?;
                 sent.update(|count| count + 1);
                 match client
                     .call("KV/Txn", &delete, None, RetryPolicy::NonRepeatable)
                     .await
                 {
-                    // If the key is missing, another attempt may have deleted it.
+                    // The transaction fails if the key is missing. That is no loss if another attempt may have deleted
+                    // it.
                     Ok(TxnResponse { succeeded, .. }) => return Ok(succeeded || sent.get() > 1),
                     Err(error) => retry::recover(client, error).await?,
                 }
@@ -280,7 +285,7 @@ impl Key<'_> {
                 Ok(Some(true)) => return,
                 // The watch has ended, or was abandoned.
                 Ok(Some(false) | None) => {}
-                // A refusal does not show that the key is lost.
+                // The server has refused the read or the watch. The key may still exist, so this is tried again.
                 Err(_) => tokio::time::sleep(REFUSAL_PAUSE).await,
             }
         }
@@ -291,7 +296,8 @@ impl Key<'_> {
         Ok(self.entry.position(&found))
     }
 
-    /// Waits for `work`. Returns `None` if the renewals move to another stream first, since the old stream's member may hang.
+    /// Waits for `work`, or returns `None` as soon as the lease renewals move to a new stream. In that case the
+    /// previous member may hang, and `work` with it, so the caller starts again.
     async fn unless_reopened<T>(
         &self,
         work: impl Future<Output = Outcome<T>>,
@@ -339,7 +345,11 @@ pub(super) async fn watch_until<T>(
     sender.try_send(request).expect("a new queue has room");
     // The outer error is a broken stream, from which the client may recover. The inner outcome is final.
     let watched = async {
-        let opened = ctx.client.stream("Watch/Watch", requests, true).await;
+        let needs_leader = true;
+        let opened = ctx
+            .client
+            .stream("Watch/Watch", requests, needs_leader)
+            .await;
         let mut responses: tonic::Streaming<WatchResponse> = opened?;
         loop {
             let response = responses.message().await.map_err(CallError::Status)?;

@@ -6,7 +6,8 @@ use quorate_go_std::pflag::Flags;
 use crate::cli::env::variable;
 use crate::shell_words::quote_word;
 
-/// Returns the given flags, each with a space before it, quoted for a shell and without a password.
+/// Returns the connection flags that the user gave, for appending to a suggested command. Each has a space before it
+/// and is quoted for a shell. Passwords are left out.
 pub(super) fn connection_flags(flags: &Flags, settings: &Settings) -> String {
     let mut words = String::new();
     let values = [
@@ -36,7 +37,8 @@ pub(super) fn flags_for_any_endpoint(flags: &Flags) -> String {
         ),
     ];
     for (name, value) in values {
-        // If the user comes from `ETCDCTL_USER`, the printed command inherits that variable, which may include the password.
+        // If the user comes from `ETCDCTL_USER`, `--user` is left out: the printed command inherits that variable,
+        // which may also contain the password.
         let is_inherited =
             name == "user" && std::env::var(variable(name)).is_ok_and(|set| set == user);
         if flags.is_given(name) && !is_inherited {

@@ -39,7 +39,10 @@ pub(super) fn inspect(invocation: &Invocation) -> Outcome {
     Err(Failure::silent(exit_status::ERROR))
 }
 
-/// Runs `data salvage`: replaces a damaged database with all that can be recovered, and prints what is lost.
+/// Runs `data salvage`: recovers what it can from a damaged database, and prints what is lost.
+///
+/// With `--snapshot`, it writes the result to that file and leaves the data directory unchanged. Otherwise it replaces
+/// the database if that is damaged, and keeps the damaged file. It then fails if the WAL would still prevent a start.
 pub(super) fn salvage(invocation: &Invocation) -> Outcome {
     let (data_dir, dirs) = directories(invocation)?;
     let file = invocation.flags.string("snapshot");
@@ -49,9 +52,13 @@ pub(super) fn salvage(invocation: &Invocation) -> Outcome {
         return Ok(());
     }
     check_owner(&data_dir.join("member"))?;
-    report_second_copy(quorate_etcd_data::restore_link(&RealDisk, &dirs).map_err(failure)?);
+    // The database `db` is opened through the symbolic link `quorate.db`. A copy of the directory may have lost that
+    // link, or turned it into a second database, so the link is repaired first.
+    let second_copy = quorate_etcd_data::restore_link(&RealDisk, &dirs).map_err(failure)?;
+    report_second_copy(second_copy);
     let salvaged = quorate_etcd_data::salvage(&disk(), &dirs, invocation.flags.bool("force"));
     let text = match salvaged.map_err(failure)? {
+        // `None` means that the database is intact.
         None if quorate_etcd_data::lacks_wal(&RealDisk, &dirs).map_err(failure)? => {
             format!("{LACKS_WAL}\n{INTACT}\n{REUSES_REVISIONS}\n")
         }
@@ -105,7 +112,8 @@ fn check_wal(dirs: &Directories) -> Outcome {
     quorate_etcd_data::check_wal(&disk(), dirs).map_err(failure)
 }
 
-/// Writes the snapshot under a temporary name next to `file`, and renames it when it is complete.
+/// Salvages the database into the snapshot file `file`, which must not exist. The snapshot is written under a temporary
+/// name next to `file`, and renamed when it is complete.
 fn salvage_to_snapshot(dirs: &Directories, file: &Path) -> Outcome<Salvaged> {
     let parent = file.parent().filter(|dir| !dir.as_os_str().is_empty());
     let temp = super::backup::opened::temp_dir(parent.unwrap_or(".".as_ref()))?;
@@ -165,7 +173,9 @@ pub(super) fn to_etcd(invocation: &Invocation) -> Outcome {
 /// Runs `data downgrade`: gives the database the name that releases before 0.1.3 expect.
 pub(super) fn downgrade(invocation: &Invocation) -> Outcome {
     let (data_dir, dirs) = directories(invocation)?;
-    report_second_copy(quorate_etcd_data::remove_link(&RealDisk, &dirs).map_err(failure)?);
+    // Those releases expect one database file, without the symbolic link to it that later releases add.
+    let second_copy = quorate_etcd_data::remove_link(&RealDisk, &dirs).map_err(failure)?;
+    report_second_copy(second_copy);
     let text = format!(
         "Prepared {} for release 0.1.2 or earlier; the next start of a later release undoes this\n",
         data_dir.display()
@@ -228,6 +238,7 @@ fn directories(invocation: &Invocation) -> Outcome<(PathBuf, Directories)> {
         ));
     };
     let data_dir = Path::new(OsStr::from_bytes(data_dir));
+    // The listing only checks that the directory exists and is readable.
     let listed = RealDisk.read_dir(data_dir);
     listed.map_err(|e| Failure::error(format!("cannot list {}: {e}", data_dir.display())))?;
     check_is_not_inside(data_dir).map_err(Failure::error)?;
@@ -257,7 +268,8 @@ pub(super) fn check_is_not_inside(dir: &Path) -> Result<(), String> {
     ))
 }
 
-/// Returns a disk whose new files belong to the owner of `path`, if that is another user and this process may give files away.
+/// Returns a disk whose new files belong to the owner of `path`. Returns `None` if this process is that owner, may not
+/// change the owners of files, or cannot examine `path`.
 pub(super) fn disk_for_owner_of(path: &Path) -> Option<Arc<dyn Disk>> {
     let metadata = std::fs::metadata(path).ok()?;
     if metadata.uid() == rustix::process::geteuid().as_raw() {
@@ -271,7 +283,8 @@ pub(super) fn disk_for_owner_of(path: &Path) -> Option<Arc<dyn Disk>> {
     )))
 }
 
-/// Rejects a directory of another user, who could not open the new files.
+/// Fails if `dir` belongs to another user, because a server that runs as that user could not open the files written
+/// here.
 pub(super) fn check_owner(dir: &Path) -> Outcome {
     match std::fs::metadata(dir).map(|metadata| metadata.uid()) {
         Ok(owner) if owner != rustix::process::geteuid().as_raw() => Err(Failure::error(format!(

@@ -64,6 +64,7 @@ async fn observe(ctx: &Connected, queue: &KeyQueue) -> Outcome {
         let oldest = retry::call(&ctx.client, "KV/Range", &queue.oldest()).await;
         let oldest: RangeResponse = oldest.map_err(to_failure)?;
         let (header, leader) = match oldest.kvs.into_iter().next() {
+            // The oldest key in the queue is the leader. If the queue is empty, the first key that is added leads.
             Some(leader) => (oldest.header.unwrap_or_default(), leader),
             None => {
                 let revision = oldest.header.unwrap_or_default().revision;
@@ -73,7 +74,7 @@ async fn observe(ctx: &Connected, queue: &KeyQueue) -> Outcome {
                 first
             }
         };
-        // After a broken watch, the leader may still be the same.
+        // After a broken watch, the leader may be unchanged, and is then not printed again.
         if leader != shown {
             show(ctx, header, leader.clone())?;
             shown = leader;

@@ -67,7 +67,8 @@ async fn connect(ctx: &Connected, endpoint: &str) -> Outcome<Client> {
 
 /// Runs `endpoint health`. With `--liveness`, a failed check is excused if the member still accepts connections.
 pub(super) async fn health(mut invocation: Invocation) -> Outcome {
-    // This also sets the flags from the environment.
+    // `prepare` also sets flags from the environment, so it comes before they are read. Its error is deferred, so that
+    // `--liveness` can excuse it too.
     let prepared = invocation.prepare().await;
     let flags = &invocation.flags;
     let liveness_addresses = flags.bool("liveness").then(|| liveness::addresses(flags));
@@ -205,7 +206,7 @@ pub(super) async fn status(invocation: Invocation) -> Outcome {
             .await
         {
             Ok(WarnedStatus { status, warnings }) => {
-                // Scripts that were written for etcdctl read the standard output.
+                // Warnings go to standard error, so that standard output stays as scripts for etcdctl expect it.
                 for warning in warnings {
                     print_error(&crate::terminal::escape_line(&format!(
                         "{endpoint}: {warning}"

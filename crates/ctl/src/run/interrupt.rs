@@ -30,6 +30,7 @@ pub(crate) fn end_init_on_signal() -> Outcome {
     };
     let wait = move || {
         runtime.block_on(interrupt.wait());
+        // A command that listens for signals gets this one too, and shuts down by itself.
         if !IS_HANDLED.load(Ordering::SeqCst) {
             process::exit(INIT_EXIT_CODE);
         }
@@ -48,6 +49,7 @@ impl Interrupt {
 
     /// Starts listening for SIGINT, SIGTERM and SIGHUP, except those that the program ignores, as under `nohup`.
     pub(super) fn unless_ignored() -> Outcome<Interrupt> {
+        // Linux lists the ignored signals in the line `SigIgn`, as a hexadecimal bit mask.
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
         let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
         let ignored = mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok());

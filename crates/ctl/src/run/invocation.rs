@@ -106,6 +106,7 @@ impl Invocation {
     /// Fails if a name or a new password is not UTF-8. The API cannot carry it, and with replacement characters it would
     /// stand for another one.
     fn check_names(&self) -> Outcome {
+        // Number of leading arguments that are names of users or roles. Later ones, such as keys, may be any bytes.
         let name_count = match self.chosen.command().action {
             Some(
                 Action::UserAdd
@@ -154,7 +155,8 @@ impl Invocation {
         settings.max_response_bytes =
             limit("max-recv-bytes").unwrap_or(settings.max_response_bytes);
         settings.warn = match self.chosen.command().action {
-            // They expect failures, such as those of methods that etcd lacks, and report the others themselves.
+            // These commands log no client warnings. They expect some calls to fail, such as those that etcd lacks, and
+            // report other failures themselves.
             Some(
                 Action::Du
                 | Action::Slow
@@ -169,7 +171,8 @@ impl Invocation {
         Ok(settings)
     }
 
-    /// Returns the endpoints from DNS, or else those of `--endpoints`.
+    /// Returns the endpoints in the SRV records of `--discovery-srv`, or those of `--endpoints` if that yields none.
+    /// Discovered `http://` endpoints are dropped unless `--insecure-discovery` is set.
     ///
     /// Source: etcd v3.7.1 etcdctl/ctlv3/command/global.go `endpointsFromCmd`.
     async fn endpoints(&self, resolver: &Resolver) -> Outcome<Vec<String>> {

@@ -13,6 +13,7 @@ use crate::failure::{Failure, Outcome};
 use crate::print::Format;
 use crate::terminal::print;
 
+/// Runs `get`: reads a key or a range and prints it. With `--decode`, Kubernetes objects are printed as YAML.
 pub(super) async fn get(invocation: Invocation) -> Outcome {
     let request = kv_requests::range(&invocation.flags, &invocation.args)?;
     let ctx = invocation.connect().await?;
@@ -27,7 +28,8 @@ pub(super) async fn get(invocation: Invocation) -> Outcome {
         for kv in &mut answer.kvs {
             let extras = super::insight::extras(&ctx);
             let value = Value::new(&kv.key, &kv.value, kv.mod_revision, extras, &Limits::NONE);
-            // Other values are printed as they are stored.
+            // Only Kubernetes objects and values with hidden Secret data are replaced. Others are printed as they are
+            // stored.
             if value.format == quorate_console::Format::Kubernetes || value.has_hidden_data {
                 kv.value = value.text.trim_end_matches('\n').to_owned().into();
             }

@@ -100,6 +100,7 @@ fn key_and_range_end(flags: &Flags, key: &[u8], end: Option<&Vec<u8>>) -> Outcom
     }
     Ok(match end {
         Some(end) => (Bytes::copy_from_slice(key), Bytes::from(end.clone())),
+        // An empty key is invalid, so all keys are selected with `\0` as both the key and the range end.
         None if (prefix || from_key) && key.is_empty() => {
             (Bytes::from_static(FROM_KEY), Bytes::from_static(FROM_KEY))
         }
@@ -109,7 +110,8 @@ fn key_and_range_end(flags: &Flags, key: &[u8], end: Option<&Vec<u8>>) -> Outcom
     })
 }
 
-/// Returns the sort target and order. Ascending keys need no sorting, since that is the order of the store.
+/// Returns the sort target and order of `--sort-by` and `--order`. Ascending order by key becomes `SortOrder::None`,
+/// since the store returns keys in that order anyway.
 fn sorting(flags: &Flags) -> Outcome<(SortTarget, SortOrder)> {
     let order_text = flags.string("order");
     let order = match order_text.to_uppercase().as_str() {
@@ -184,7 +186,8 @@ pub(crate) fn put(flags: &Flags, args: &[Vec<u8>]) -> Outcome<PutRequest> {
     })
 }
 
-/// Returns the request of `del`. Pauses before deleting a range if `--range` is not set.
+/// Returns the request of `del`. If a range end is given without `--range`, first warns and pauses, so that the user
+/// can cancel.
 pub(crate) async fn delete(flags: &Flags, args: &[Vec<u8>]) -> Outcome<DeleteRangeRequest> {
     let ([key] | [key, _]) = args else {
         let text = "del command needs one argument as key and an optional argument as range_end";

@@ -143,11 +143,13 @@ pub(super) async fn keep_alive(invocation: Invocation) -> Outcome {
     Ok(())
 }
 
-/// Keeps a lease alive after its `first` renewal, and prints each response. Returns how the lease ended.
+/// Keeps a lease alive after its `first` renewal, and prints each response. Returns how the lease ended. If no
+/// renewal is confirmed, it keeps trying until the last confirmed TTL has run out.
 async fn renew_and_print(ctx: &Connected, lease: &Lease<'_>, first: Renewal) -> Outcome<LeaseEnd> {
     // Another thread prints, so that the lease stays alive while nobody reads the output.
     let (sender, lines) = mpsc::channel(UNPRINTED_MAX);
     let mut printing = tokio::task::spawn_blocking(move || print_lines(lines));
+    // If the printing thread falls `UNPRINTED_MAX` lines behind, the response is not printed.
     let show = |response| drop(sender.try_send(ctx.printer.lease_keep_alive(&response)));
     let join_failure = |error: JoinError| Failure::error(error.to_string());
     let end = tokio::select! {

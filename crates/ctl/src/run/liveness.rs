@@ -11,7 +11,8 @@ use tokio::time::timeout;
 const DEFAULT_PEER_URL: &str = "http://127.0.0.1:2380";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Returns the addresses of the endpoints, and that of the peer port. A member that waits for others may have closed its client port.
+/// Returns the `HOST:PORT` of each endpoint and of the local member's peer URLs. The peer port is included because a
+/// member that waits for others may have closed its client port.
 pub(super) fn addresses(flags: &Flags) -> Vec<String> {
     let endpoints = flags.list("endpoints").join(",");
     let peer_urls = std::env::var("ETCD_LISTEN_PEER_URLS")

@@ -83,7 +83,8 @@ async fn run_while_locked(ctx: &Connected, mut held: Holder<'_>, command: &[Vec<
                     waited.map_err(io::Error::other).flatten()
                 }
                 loss = held.hold() => {
-                    // The command may take the lease's margin to stop, but must be gone before the lease can expire.
+                    // The command gets SIGTERM, and SIGKILL at `kill_at`: after the lease's safety margin, but no later
+                    // than the lease can expire and another holder can begin.
                     let validity = held.validity();
                     let kill_at = validity.end().min(Instant::now() + validity.margin());
                     let consequence = if process_tree::stop(pid, kill_at).await {
@@ -101,6 +102,7 @@ async fn run_while_locked(ctx: &Connected, mut held: Holder<'_>, command: &[Vec<
         .deadline()
         .map(|deadline| deadline.max(held.validity().end()));
     let released = held.release(deadline).await;
+    // An inner error means that the key was already gone, so the lock was lost while the command ran.
     if let Ok(Err(loss)) = released {
         return Err(lost(loss, "the command ran to completion"));
     }
@@ -109,7 +111,8 @@ async fn run_while_locked(ctx: &Connected, mut held: Holder<'_>, command: &[Vec<
     released.map(drop)
 }
 
-/// Returns the command with `ETCD_LOCK_KEY` and `ETCD_LOCK_REV`, unless this program's environment has them.
+/// Builds the child process for `command`, with the lock's key in `ETCD_LOCK_KEY` and its revision in `ETCD_LOCK_REV`.
+/// If this program's environment already sets one of these variables, that value is kept.
 fn prepare(held: &Holder<'_>, command: &[Vec<u8>]) -> Command {
     let mut words = command.iter().cloned().map(OsString::from_vec);
     let mut child = Command::new(words.next().unwrap_or_default());

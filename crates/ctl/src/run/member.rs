@@ -58,6 +58,7 @@ pub(super) fn peer_urls(invocation: &Invocation) -> Outcome<Vec<String>> {
     if urls.is_empty() {
         return Err(Failure::bad_args("member peer urls not provided"));
     }
+    // This only validates the URLs. Its sorted result is not used.
     member_urls(urls.split(',')).map_err(Failure::error)?;
     Ok(urls.split(',').map(str::to_owned).collect())
 }
@@ -69,6 +70,7 @@ pub(super) async fn add(invocation: Invocation) -> Outcome {
         1 => {}
         _ => {
             let mut text = "too many arguments".to_owned();
+            // A peer URL is easily passed as an argument by mistake.
             for arg in invocation.args.iter().map(|a| String::from_utf8_lossy(a)) {
                 if arg.to_lowercase().starts_with("http") {
                     text += &format!(", did you mean --peer-urls={arg}");
@@ -111,7 +113,8 @@ pub(super) async fn add(invocation: Invocation) -> Outcome {
     Ok(())
 }
 
-/// Returns the environment variables for starting the new member.
+/// Returns the environment variables for starting the new member `id` under `name`. `members` includes it, still
+/// without a name.
 pub(super) fn new_member_settings(
     ctx: &Connected,
     name: &str,
@@ -131,10 +134,10 @@ pub(super) fn new_member_settings(
     )
 }
 
-/// Quotes a value on one line, so that a shell expands nothing in it. Only single quotes keep an interactive shell from
-/// replacing `!` with its history.
+/// Double-quotes a value on one line, so that a shell expands nothing in it. Each `!` goes into single quotes, because
+/// an interactive shell applies history expansion within double quotes.
 ///
-/// Differs from etcd, whose lines run commands in the names and URLs of members.
+/// Differs from etcd, whose output lets a shell run commands that are embedded in the names and URLs of members.
 fn quote_for_shell(value: &[u8]) -> String {
     quote(value)
         .replace('$', r"\$")
@@ -146,6 +149,7 @@ fn cluster_id(header: Option<&ResponseHeader>) -> u64 {
     header.map_or(0, |h| h.cluster_id)
 }
 
+/// Prints the response `message` of a membership change. `line` is its text in the simple format.
 fn print_member_change<M>(
     ctx: &Connected,
     header: Option<&ResponseHeader>,

@@ -52,6 +52,7 @@ pub(super) async fn make_mirror(invocation: Invocation) -> Outcome {
         dest_prefix = prefix.clone();
     }
     let source = invocation.connect().await?;
+    // A limit that is not positive means no limit.
     let txn_ops_max = match usize::try_from(source.flags.int("max-txn-ops")) {
         Ok(0) | Err(_) => usize::MAX,
         Ok(ops) => ops,
@@ -116,6 +117,7 @@ impl Mirror {
         let source = &self.source;
         let prefix = &self.prefix[..];
         let mut copy = FirstCopy::new(source, prefix);
+        // Without `copy.begin()`, the copy is empty, and only changes are written.
         let changes = match source.flags.int("rev") {
             ..=1 => {
                 let (revision, key_count) = copy.begin().await?;
@@ -132,8 +134,12 @@ impl Mirror {
         }
     }
 
-    /// Writes the first copy and the changes to the destination. Keeps the highest revision of a copied key in
-    /// `newest_copied`.
+    /// Writes the existing keys from `copy` and the changes from `queue` to the destination, interleaved. Only an error
+    /// ends it.
+    ///
+    /// Keeps `newest_copied` at the highest mod revision that the copy has read. The reader of the changes needs it
+    /// after a compaction of the source: a copied key that is newer than its own position proves that it has missed
+    /// changes.
     async fn write(
         &self,
         mut copy: FirstCopy<'_>,
@@ -147,6 +153,9 @@ impl Mirror {
             let batch_count = if is_copying { queue.len() } else { 1 };
             for _ in 0..batch_count {
                 let mut batch = queue.recv().await.expect("the reader never ends")?;
+                // The copy reads each page at a later revision, so it may already contain the result of a change. Such
+                // changes are dropped, since they could set a key back to an older value. For a change that is kept,
+                // `admit` removes the outdated key from the copy.
                 batch.events.retain(|event| copy.admit(event));
                 for events in batch.events.chunk_by(|a, b| revision(a) == revision(b)) {
                     self.apply(events).await?;

@@ -56,7 +56,8 @@ pub(crate) use invocation::Invocation;
 const ETCD_VERSION: &str = "3.7.1";
 const API_VERSION: &str = "3.7";
 
-/// Runs the command given by `args`, which do not include the program's name.
+/// Runs the command given by `args`, which do not include the program's name. Also handles shell completion, help and
+/// usage errors.
 pub(crate) fn main(program: &'static str, args: &[Vec<u8>]) -> Outcome {
     if let Some((first, words)) = args.split_first()
         && let Some(candidates) = completion::respond(program, first, words)
@@ -64,7 +65,7 @@ pub(crate) fn main(program: &'static str, args: &[Vec<u8>]) -> Outcome {
         print(candidates.as_bytes());
         return Ok(());
     }
-    // The command `version` prints what etcdctl prints, for scripts.
+    // `--version` prints Quorate's own release. The command `version` prints etcd's, which scripts expect.
     if args == [b"--version"] {
         print(concat!("quoratectl ", env!("CARGO_PKG_VERSION"), "\n").as_bytes());
         return Ok(());

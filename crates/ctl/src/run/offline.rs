@@ -84,6 +84,7 @@ fn defragment(flags: &Flags) -> Outcome<(String, String)> {
     let dir = flags.string("data-dir");
     let begun = Instant::now();
     let database = database_of(flags);
+    // The new file must belong to the database's owner. If this process cannot give files away, it must be that owner.
     let disk = match disk_for_owner_of(&database) {
         Some(disk) => disk,
         None => {
@@ -124,8 +125,9 @@ fn is_out_of_space(error: &quorate_backend::Error) -> bool {
 fn hash_of_file(path: &Path, flags: &Flags) -> AnyResult<HashKv> {
     let path = database_path(path)?;
     check_exists(&path)?;
-    // Opening a database may write to it. These writes do not reach the file.
+    // Opening a database may write to it. This disk keeps such writes from reaching the file.
     let view: Arc<dyn Disk> = Arc::new(CopyOnWriteDisk::new(Arc::new(RealDisk)));
+    // An image is a file in etcd's format: a snapshot or its database. Any other file is tried as Quorate's database.
     let backend = match ImageReader::open(&RealDisk, &path) {
         Ok(image) => load_image(&image, &path)?,
         Err(not_an_image) => match open(&view, &path, flags) {
@@ -136,6 +138,7 @@ fn hash_of_file(path: &Path, flags: &Flags) -> AnyResult<HashKv> {
         },
     };
     let (store, _) = Store::restore(&backend, quorate_mvcc::Options::default())?;
+    // Two errors get etcd's texts.
     store
         .reader()
         .hash_kv(flags.int("rev"))
@@ -186,7 +189,8 @@ fn is_etcds(dirs: &Directories) -> bool {
     !has(Format::Quorate) && has(Format::Etcd)
 }
 
-/// Loads the image at `path` into a temporary database, so that it is read by the same code as in a member.
+/// Loads `image`, the file in etcd's format at `path`, into a temporary database, so that it is read by the same code
+/// as in a member.
 ///
 /// The database is created in `TMPDIR`, or else beside the image or in shared memory, which even a read-only container has.
 pub(super) fn load_image(image: &ImageReader, path: &Path) -> AnyResult<Backend> {
@@ -206,7 +210,8 @@ pub(super) fn load_image(image: &ImageReader, path: &Path) -> AnyResult<Backend>
         &dir.path().join(BACKEND_FILE),
         Options::default(),
     )?;
-    // The open file stays usable. Without a name, no copy of the data remains if the program is killed.
+    // The file is unlinked at once and stays usable while it is open. So no copy of the data remains if the program is
+    // killed.
     let file = dir.path().join(BACKEND_FILE);
     std::fs::remove_file(file)?;
     // NFS keeps an open file under a hidden name, so the empty directory may remain there.
@@ -265,6 +270,7 @@ fn set_storage_version(flags: &Flags, target: Version) -> AnyResult<()> {
         return Err(format!("cannot create migration plan: {error}").into());
     }
     let mut txn = backend.maintenance()?;
+    // etcd 3.5 has no storage version, so it is represented by a missing key.
     if target == VERSION_MIN {
         txn.delete(Table::Meta, STORAGE_VERSION_KEY);
     } else {
@@ -316,13 +322,17 @@ fn open_data_dir(disk: &Arc<dyn Disk>, flags: &Flags) -> AnyResult<Backend> {
         return Err(format!("{dir} is still in etcd's format; use etcd's etcdutl").into());
     }
     let dirs = Directories::new(&dir, None);
-    report_second_copy(quorate_etcd_data::restore_link(&**disk, &dirs)?);
+    // The database is opened through a symbolic link, which a copy of the directory may have lost or turned into a
+    // second file.
+    let second_copy = quorate_etcd_data::restore_link(&**disk, &dirs)?;
+    report_second_copy(second_copy);
     let path = backend_path(&dir);
     check_exists(&path)?;
     open(disk, &path, flags).map_err(explain)
 }
 
-/// Returns the error of an opening for the user. This program has no database open yet, so only another process can hold the lock.
+/// Rewords a lock error from opening a database. This program has no database open yet, so another process must hold
+/// the lock.
 fn explain(error: quorate_backend::Error) -> Box<dyn std::error::Error> {
     match error {
         quorate_backend::Error::Locked { path } => {
@@ -356,6 +366,7 @@ fn open(
     }
 }
 
+/// Fails unless `path` is a regular file. A missing file gets Go's error text.
 pub(super) fn check_exists(path: &Path) -> Result<(), String> {
     match path.metadata() {
         Ok(metadata) if metadata.is_file() => Ok(()),

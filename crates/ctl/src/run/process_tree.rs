@@ -28,6 +28,7 @@ pub(super) fn spawn(mut command: Command) -> io::Result<Child> {
 /// belongs to another user and is left.
 pub(super) async fn stop(root: Pid, kill_at: Instant) -> bool {
     let mut tree = vec![root];
+    // The processes are suspended while they are listed, so that none can start a child that misses the signal.
     freeze(&mut tree);
     send(&tree, Signal::TERM);
     send(&tree, Signal::CONT);
@@ -40,7 +41,8 @@ pub(super) async fn stop(root: Pid, kill_at: Instant) -> bool {
     send(&tree, Signal::KILL)
 }
 
-/// Suspends the processes and adds their descendants. A process that runs could start one that the next signal misses.
+/// Suspends the processes in `tree`, and adds and suspends their descendants. Suspending keeps them from starting a
+/// process that the next signal would miss.
 fn freeze(tree: &mut Vec<Pid>) {
     for _ in 0..SEARCHES_MAX {
         send(tree, Signal::STOP);

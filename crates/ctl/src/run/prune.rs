@@ -31,7 +31,8 @@ enum State {
     Unknown,
 }
 
-/// Removes each member that has one of the given peer URLs.
+/// Runs `member prune`: removes each member that has one of the given peer URLs. Fails without a removal if more than
+/// `--max-voters` voters would remain. Does not connect at all if `--metrics-urls` show that it can be skipped.
 pub(super) async fn prune(invocation: Invocation) -> Outcome {
     if !invocation.args.is_empty() {
         return Err(Failure::bad_args("too many arguments, use --peer-urls"));
@@ -73,6 +74,7 @@ pub(super) async fn prune(invocation: Invocation) -> Outcome {
 ///
 /// `states` has the `staying` members first, and then those whose pods the upgrade deletes.
 fn may_skip(states: &[State], staying: usize) -> bool {
+    // A member with a leader knows the cluster's size, which shows whether there are extra members.
     let sizes_with_leader = states.iter().filter_map(|state| match state {
         State::Led(size) => Some(*size),
         _ => None,
@@ -80,7 +82,8 @@ fn may_skip(states: &[State], staying: usize) -> bool {
     if let Some(size) = sizes_with_leader.max() {
         return size <= staying;
     }
-    // Only the leaving members can show that their pods are not needed.
+    // No leader was found. Skipping is then safe only if the state of every leaving member is known, and either their
+    // pods are gone already or the staying members are a quorum.
     let leaving = states.get(staying..).unwrap_or_default();
     if leaving.is_empty() || leaving.contains(&State::Unknown) {
         return false;
@@ -95,8 +98,8 @@ fn may_skip(states: &[State], staying: usize) -> bool {
     states.iter().all(keeps_quorum)
 }
 
-/// Returns the state of the member at a metrics URL. If nothing listens there, `peer_url` is tried, which reveals a
-/// member that runs without this metrics URL.
+/// Returns the state of the member at a metrics URL. If nothing listens there but `peer_url` accepts a connection, the
+/// member runs without this metrics URL, and its state is unknown.
 async fn state_at(metrics_url: &str, peer_url: Option<&String>) -> State {
     let settings = Settings::default();
     let request = http_get_response(&settings, metrics_url, "/metrics", None, METRICS_BYTES_MAX);
@@ -119,6 +122,7 @@ async fn state_at(metrics_url: &str, peer_url: Option<&String>) -> State {
 /// Returns the state of a member that has responded with these metrics.
 fn state_of(metrics: &Metrics) -> State {
     let is_set = |name| metrics.value(name) > Some(0.0);
+    // This metric has one series for each member of the cluster.
     match metrics.series("etcd_network_known_peers").count() {
         0 => State::Absent,
         size if is_set("etcd_server_has_leader") => State::Led(size),

@@ -1,4 +1,4 @@
-//! Tells the refusals that concern single keys from those that concern all.
+//! Classifies the errors that particular keys cause in a transaction, as opposed to errors that any key would get.
 
 use quorate_client::CallError;
 
@@ -13,7 +13,7 @@ pub(super) enum Refusal {
     PermissionDenied,
 }
 
-/// Parts of the errors that a transaction with other keys may not get. The first that matches counts.
+/// Substrings of the error messages that depend on the keys of a transaction. The first match counts.
 const MESSAGES: [(&str, Refusal); 7] = [
     ("requested lease not found", Refusal::LeaseEnded),
     ("trying to send message larger", Refusal::TooLargeForClient),

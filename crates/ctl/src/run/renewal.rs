@@ -106,8 +106,9 @@ impl<'a> Lease<'a> {
         self.renew(None).await
     }
 
-    /// Renews the lease after each third of its TTL, and calls `show` with each response. Gives up at the time that `limit`
-    /// returns for the last confirmed renewal.
+    /// Renews the lease after each third of its TTL, and calls `show` with each response, beginning with that of
+    /// `last`. Gives up at the time that `limit` returns for the last confirmed renewal. Returns why the renewals have
+    /// ended.
     pub(super) async fn keep_alive(
         &self,
         mut last: Renewal,
@@ -129,7 +130,8 @@ impl<'a> Lease<'a> {
             .map_or(LeaseEnd::Unconfirmed, LeaseEnd::Refused)
     }
 
-    /// Renews the lease, on `stream` if that still works.
+    /// Renews the lease, on `stream` if that still works, and records the new validity. If no response arrives in time,
+    /// the renewal is also sent to the next endpoint. Notifies `reopened` if the response came on a new stream.
     async fn renew(&self, mut stream: Option<Stream>) -> Result<Renewal, LeaseEnd> {
         let delay = match self.validity() {
             Some(last) => HEDGE_DELAY_MAX.min(last.ttl / 6),
@@ -148,7 +150,8 @@ impl<'a> Lease<'a> {
                 sent: renewal.sent,
                 ttl: Duration::from_secs(ttl_s).min(TTL_MAX),
             };
-            // A response that was held up for the whole TTL confirms nothing.
+            // The TTL counts from the sending. If the response took so long that only the margin is left, it is renewed
+            // again.
             if Instant::now() + validity.margin() >= validity.end() {
                 stream = Some(renewal.stream);
                 continue;
@@ -162,8 +165,8 @@ impl<'a> Lease<'a> {
         }
     }
 
-    /// Sends renewals until one gets a response. Fails only if the first renewal of the lease is refused: later ones have
-    /// time until it expires, and the cause may pass.
+    /// Sends renewals until one gets a response. A refusal is an error only for the first renewal of the lease. A later
+    /// refusal is recorded and retried on the next endpoint, because its cause may pass before the lease expires.
     async fn send_until_answered(&self, mut stream: Option<Stream>) -> Result<Renewal, CallError> {
         loop {
             let error = match self.send(stream.take()).await {
@@ -193,7 +196,7 @@ impl<'a> Lease<'a> {
         let sent = Instant::now();
         let (sender, mut responses) = match stream {
             Some((sender, responses)) => {
-                // If the stream has ended, its responses have the reason.
+                // A send error is ignored: the stream has ended then, and reading the response below reports why.
                 let _ = sender.send(request).await;
                 (sender, responses)
             }

@@ -41,7 +41,8 @@ pub(super) async fn replace(invocation: Invocation) -> Outcome {
     let id = member_id(&invocation)?;
     let urls = peer_urls(&invocation)?;
     let mut ctx = invocation.connect().await?;
-    // Refusals are expected, and are reported once.
+    // The client is created again without warnings, because refusals are expected here and this command reports them
+    // itself.
     ctx.settings.warn = |_| {};
     ctx.client = quorate_client::Client::new(ctx.settings.clone())
         .await
@@ -114,7 +115,7 @@ async fn warning_about_pair(
             Some(format!("Voter {:x} already uses these peer URLs.", new.id))
         }
         (None, Some(new)) if new.is_learner && !new.client_ur_ls.is_empty() => {
-            // Only a read replica serves this call; other learners refuse it.
+            // The new member may be a read replica, which is meant to stay a learner. Other learners refuse this call.
             let request = pb::MemberListRequest { linearizable: true };
             let list: Result<pb::MemberListResponse, _> =
                 call_member(ctx, new, "Cluster/MemberList", request).await;
@@ -138,7 +139,8 @@ async fn is_active_peer(ctx: &Connected, id: u64) -> bool {
     peers.any(|(labels, count)| labels.last() == Some(&id.as_str()) && count > 0.0)
 }
 
-/// Adds the learner, and prints its settings. It gets `name` if that is free, and its id otherwise.
+/// Adds a learner with the peer URLs `urls`, prints the settings for starting it, and returns its ID. The settings call
+/// it `name`, or by its ID if that is `None`.
 async fn add(ctx: &Connected, urls: &[String], name: Option<&str>) -> Outcome<u64> {
     let request = pb::MemberAddRequest {
         peer_ur_ls: urls.to_vec(),
@@ -170,7 +172,8 @@ async fn promote(ctx: &Connected, id: u64) -> Outcome {
         let has_started = !learner.client_ur_ls.is_empty();
         let has_caught_up = match status_of(ctx, learner).await {
             Some(status) => status.raft_applied_index >= committed,
-            // If its client port is unreachable, the leader's own check must do, which allows a lag of a tenth of the log.
+            // Its client port is unreachable, so only the leader's check on promotion applies. That allows a lag of a
+            // tenth of the log.
             None => true,
         };
         if has_started && has_caught_up {
@@ -200,6 +203,7 @@ async fn remove(ctx: &Connected, id: u64, successor: u64) -> Outcome {
     let other_voters = members
         .iter()
         .filter(|member| member.id != id && !member.is_learner);
+    // `true` sorts last, so this picks the successor if it is a voter.
     let transferee = other_voters.max_by_key(|member| member.id == successor);
     if let Some(old) = members.iter().find(|member| member.id == id)
         && let Some(status) = status_of(ctx, old).await
@@ -244,7 +248,8 @@ where
     }
 }
 
-/// Returns the status of a member, if it is that member which responds at its client URLs.
+/// Returns the status from the member's first client URL. Returns `None` if it has no URL, the call fails, or another
+/// member responds.
 async fn status_of(ctx: &Connected, member: &pb::Member) -> Option<pb::StatusResponse> {
     if member.client_ur_ls.is_empty() {
         return None;

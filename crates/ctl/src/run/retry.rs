@@ -54,8 +54,9 @@ where
     }
 }
 
-/// Returns the first result of `attempt`, which is started again on the next endpoint after each `delay`. Earlier attempts go
-/// on, since a member that hangs cannot be told from a cluster that is slow.
+/// Runs `attempt`, and starts another one on the next endpoint after each `delay`, up to `ATTEMPTS_MAX` at once.
+/// Returns the first result. Earlier attempts keep running, since a member that hangs cannot be told from a cluster
+/// that is slow.
 pub(super) async fn hedge<F: Future>(
     client: &Client,
     delay: Duration,

@@ -84,6 +84,7 @@ pub(super) async fn list(invocation: Invocation) -> Outcome {
     Ok(())
 }
 
+/// Runs `role grant-permission ROLE TYPE KEY [END]`.
 pub(super) async fn grant_permission(invocation: Invocation) -> Outcome {
     let [_, kind, keys @ ..] = invocation.args.as_slice() else {
         return Err(too_few_arguments());
@@ -135,6 +136,7 @@ fn too_few_arguments() -> Failure {
     )
 }
 
+/// Runs `role revoke-permission ROLE KEY [END]`.
 pub(super) async fn revoke_permission(invocation: Invocation) -> Outcome {
     if invocation.args.len() < 2 {
         let text =

@@ -49,7 +49,8 @@ pub(super) async fn scrub(invocation: Invocation) -> Outcome {
     Ok(())
 }
 
-/// Begins a round, unless one runs, and waits for its end. Returns `None` if the member has no scrubber.
+/// Starts a scrub on the member at `endpoint`, unless one is running, and polls until it ends. Returns its final
+/// status, or `None` if the member cannot scrub.
 async fn scrub_member(ctx: &Connected, endpoint: &str) -> Result<Option<ScrubStatus>, String> {
     let failed = |error: CallError| error.to_string();
     let client = client_for_endpoint(&ctx.settings, endpoint)
@@ -80,7 +81,9 @@ async fn scrub_member(ctx: &Connected, endpoint: &str) -> Result<Option<ScrubSta
     }
 }
 
-/// Returns the state of a member's scrubber, or `None` if it has none. If `begins`, also asks it to begin a round.
+/// Returns the state of a member's scrubber, or `None` if it has none. If `begins`, also asks it to start a scrub.
+///
+/// Both travel in extra fields of the `Status` call, which etcd ignores.
 async fn ask(
     ctx: &Connected,
     client: &Client,

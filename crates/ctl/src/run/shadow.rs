@@ -1,4 +1,7 @@
 //! The commands `shadow status` and `shadow promote`.
+//!
+//! A shadow is a member that keeps a read-only live copy of another cluster, its source. A promotion makes it an
+//! ordinary member.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -28,6 +31,7 @@ const RESTART_POLL: Duration = Duration::from_millis(50);
 /// gRPC codes of a member that serves: `InvalidArgument`, `PermissionDenied`, `FailedPrecondition` and `Unauthenticated`.
 const REFUSALS: [i32; 4] = [3, 7, 9, 16];
 
+/// Runs `shadow status`: prints the status, and then fails unless the shadow is following its source.
 pub(super) async fn status(invocation: Invocation) -> Outcome {
     let ctx = connect(invocation).await?;
     let status = ask_status(&ctx, ctx.deadline()).await.map_err(failure)?;
@@ -41,7 +45,8 @@ pub(super) async fn status(invocation: Invocation) -> Outcome {
 /// Runs `shadow promote`, and waits until the member has restarted as an ordinary one.
 pub(super) async fn promote(invocation: Invocation) -> Outcome {
     let ctx = connect(invocation).await?;
-    // This call reports an unreachable member after the normal timeout, not `PROMOTE_TIMEOUT`.
+    // The status is read first, so that an unreachable member is reported after the normal timeout, not
+    // `PROMOTE_TIMEOUT`. It also shows whether to warn about missing passwords below.
     let status = ask_status(&ctx, ctx.deadline()).await.map_err(failure)?;
     let deadline = match ctx.flags.is_given("command-timeout") {
         true => ctx.deadline(),
@@ -83,6 +88,7 @@ async fn ask_status(
         .await
 }
 
+/// Converts the error of a call. A server that lacks the method is reported as not being a shadow.
 fn failure(error: CallError) -> Failure {
     match error {
         CallError::Status(status) if i32::from(status.code()) == QueryFailure::UNIMPLEMENTED => {
@@ -93,7 +99,8 @@ fn failure(error: CallError) -> Failure {
     }
 }
 
-/// Waits until the promoted member serves as an ordinary one.
+/// Polls until the promoted member has restarted and serves as an ordinary one. Fails if it comes back as a shadow, or
+/// at `deadline`.
 async fn wait_for_restart(ctx: &Connected, deadline: Deadline) -> Outcome {
     while deadline.is_none_or(|deadline| Instant::now() < deadline) {
         match ask_status(ctx, deadline).await {
@@ -162,7 +169,8 @@ fn describe(status: &ShadowStatusResponse) -> String {
     )
 }
 
-/// Returns the figures of a shadow, each with its name. One that is not known is empty.
+/// Returns the labelled lines of `shadow status` on progress, hashes, size and write rate. A value that is not known is
+/// empty.
 fn figures(status: &ShadowStatusResponse) -> [(&'static str, String); 6] {
     let ago = |unix_ms| span(status.now_unix_ms.saturating_sub(unix_ms));
     let is_source_known = status.source_revision > 0;

@@ -15,7 +15,7 @@ mod linux {
     /// Lets the command get SIGTERM when the thread that starts it ends.
     pub(crate) fn end_with_parent(command: &mut Command) {
         let follow_parent = || {
-            // If the system refuses, the command is still of use.
+            // An error is ignored, since the command can run without this signal.
             let _ = set_parent_process_death_signal(Some(Signal::TERM));
             Ok(())
         };

@@ -52,6 +52,7 @@ pub(super) async fn txn(invocation: Invocation) -> Outcome {
     } else {
         RetryPolicy::NonRepeatable
     };
+    // A transaction with only failure requests often has one empty line too many, so the user is warned if nothing ran.
     let has_only_failure = request.success.is_empty() && !request.failure.is_empty();
     let answer: TxnResponse = ctx.call("KV/Txn", request, None, retry).await?;
     if answer.succeeded && has_only_failure {
@@ -88,7 +89,8 @@ impl Reader {
         }
     }
 
-    /// Reads the comparisons and both lists of requests. Unless they are typed, also rejects text after them.
+    /// Reads the comparisons and both lists of requests. Rejects failure requests that can never run. Unless the input
+    /// is a terminal, also rejects text that follows within `SURPLUS_TIMEOUT`.
     async fn transaction(&mut self) -> Outcome<TxnRequest> {
         let mut txn = TxnRequest::default();
         self.prompt("compares:");
@@ -183,6 +185,7 @@ async fn parse_request(line: &Line) -> Outcome<Request> {
     if args.len() > 2 {
         return Err(line.invalid("too many arguments; quote an argument that contains spaces"));
     }
+    // A `put` without a value would read it from standard input, which holds the transaction here.
     if chosen.command().action == Some(Action::Put)
         && args.len() == 1
         && !flags.bool("ignore-value")

@@ -21,7 +21,8 @@ fn check_arg_count(invocation: &Invocation, count: usize, complaint: &str) -> Ou
     Err(Failure::bad_args(complaint))
 }
 
-/// Runs `user add`. The password comes from `--new-user-password`, from the argument `name:password`, or from a prompt.
+/// Runs `user add`. Unless `--no-password` is set, the password comes from `--new-user-password`, from the argument
+/// `name:password`, or from a prompt.
 pub(super) async fn add(invocation: Invocation) -> Outcome {
     check_arg_count(
         &invocation,
@@ -104,6 +105,7 @@ pub(super) async fn delete(invocation: Invocation) -> Outcome {
     Ok(())
 }
 
+/// Runs `user get`: prints the user's roles, or with `--detail` the permissions of each role.
 pub(super) async fn get(invocation: Invocation) -> Outcome {
     check_arg_count(
         &invocation,

@@ -52,7 +52,8 @@ pub(super) async fn watch(invocation: Invocation) -> Outcome {
     ))
 }
 
-/// Reads watches line by line, and runs all of them on one stream.
+/// Runs `watch --interactive`: reads `watch` and `progress` commands line by line, and meanwhile prints the responses
+/// of all watches, which share one stream. The end of the input is an error.
 async fn interactive(ctx: &Connected, environment: &Environment) -> Outcome {
     let mut lines = input::lines(std::io::stdin());
     let mut watches = Watches::new(ctx);
@@ -211,7 +212,8 @@ impl<'a> Watches<'a> {
         Ok(())
     }
 
-    /// Handles a confirmation, or prints a response and advances its watches' resume revision. Removes cancelled watches.
+    /// Handles one response. A confirmation only records where its watch begins. Any other response is printed, and
+    /// advances the revision at which its watches would resume. Watches that are rejected or canceled are removed.
     fn handle_response(&mut self, answer: WatchResponse) -> Outcome {
         let revision = answer.header.as_ref().map_or(0, |header| header.revision);
         if answer.created {
@@ -271,7 +273,8 @@ impl<'a> Watches<'a> {
         self.show(&ended, Some(reason), &params.exec)
     }
 
-    /// Prints a response, with `reason` if it cancels the watch. Runs the command `exec`, if any, for each event.
+    /// Prints a response, with `reason` if it cancels the watch, and with an extra line if it is a progress
+    /// notification. Runs the command `exec`, if any, for each event.
     fn show(&self, output: &WatchOutput, reason: Option<&str>, exec: &[Vec<u8>]) -> Outcome {
         let revision = output.header.as_ref().map_or(0, |h| h.revision);
         let events = output.events.as_deref().unwrap_or_default();

@@ -1,4 +1,8 @@
 //! The output of `backup list` and `backup status`.
+//!
+//! An archive stores each history of a cluster as a *timeline*. It consists of *bases*, which are snapshots, and
+//! *segments* of committed Raft entries. A *chain* is a run of them without a gap. A base is *suspect* if its writer
+//! had diverged from the other members. A *rehearsal* is a trial restore.
 
 use std::fmt::Write as _;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -28,6 +32,7 @@ const HEADS: [&str; 7] = [
 /// A timeline with the details that `backup list` and `backup status` print.
 pub(super) struct Described<'a> {
     pub(super) catalog: &'a TimelineCatalog,
+    /// Its relation to the other timelines, such as being the newest or having been replaced.
     standing: Standing,
     /// The chains that can be restored, each of which covers one range of revisions.
     chains: Vec<&'a Chain>,
@@ -36,7 +41,7 @@ pub(super) struct Described<'a> {
     pub(super) problems: Vec<String>,
 }
 
-/// Describes all timelines.
+/// Describes each timeline of the archive. Its first `problems` are the objects that the listing shows to be missing.
 pub(super) fn describe(opened: &Opened) -> Outcome<Vec<Described<'_>>> {
     let relations = TimelineRelations::of(&opened.catalog.timelines);
     let mut all = Vec::new();
@@ -131,7 +136,7 @@ impl Described<'_> {
         rows
     }
 
-    /// Returns the text of the `NOTE` column for `chain`.
+    /// Returns the text of the `NOTE` column for `chain`. `is_forked` is true if some chains of the timeline overlap.
     fn notes(&self, chain: &Chain, is_forked: bool) -> String {
         let source_id = self.catalog.source_id();
         let shadow_note = source_id.map(|id| format!("shadow of {id:x}"));
@@ -187,7 +192,8 @@ impl Described<'_> {
         !matches!(self.standing, Standing::Replaced(_)) && !self.catalog.is_stopped()
     }
 
-    /// Calls `line` with a label and a text for each gap, restorable range and suspect base.
+    /// Calls `line` with a label and a text for each restorable range, for the gap before it if entries were lost
+    /// there, and for each suspect base.
     fn describe_ranges(&self, line: &mut impl FnMut(&str, String)) {
         let catalog = self.catalog;
         for chain in &self.chains {

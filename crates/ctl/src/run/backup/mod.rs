@@ -26,7 +26,7 @@ use crate::failure::{Failure, Outcome};
 use crate::input;
 use crate::terminal::{print, print_error, show_progress};
 
-/// Runs a subcommand.
+/// Runs the `backup` subcommand `action`: `restore`, `verify`, `delete`, `list` or `status`.
 pub(super) async fn run(invocation: Invocation, action: Action) -> Outcome {
     let Invocation { flags, args, .. } = invocation;
     let location = Location::of(&flags)?.ok_or_else(|| Failure::bad_args("--url is required"))?;
@@ -66,7 +66,8 @@ fn list(opened: &Opened, is_json: bool) -> Outcome<Vec<u8>> {
     }
 }
 
-/// Prints the state of each timeline. Fails if one has a problem.
+/// Prints the state of each timeline, or only of the one that `--timeline` selects. Fails if one has a problem, or if
+/// the latest state cannot be restored.
 fn status(opened: &Opened, is_json: bool) -> Outcome {
     let mut timelines = listing::describe(opened)?;
     if let Some(selector) = opened.selector {
@@ -125,7 +126,7 @@ async fn restore(location: Location, flags: &Flags, file: PathBuf) -> Outcome {
     RealDisk
         .rename(&part, &file)
         .map_err(|e| Failure::error(format!("cannot write {}: {e}", file.display())))?;
-    // Not every directory can be read or synced.
+    // An error is ignored, because some directories cannot be opened or synced.
     let _ = RealDisk.sync_dir(parent);
     print(format!("{summary}Snapshot saved at {}\n", file.display()).as_bytes());
     Ok(())
@@ -147,7 +148,8 @@ fn target_version(flags: &Flags) -> Outcome<Option<Version>> {
 /// Replays the archive up to `target` in the temporary directory `dir`, and writes a snapshot file to `output`. Returns
 /// the summary to print.
 ///
-/// Unless `bump` is 0, the snapshot's revision is raised that far above the archive's highest one.
+/// Unless `bump` is 0, the snapshot's revision is raised that far above the archive's highest one. `version` is the
+/// etcd version to write the snapshot for; `None` keeps that of the archived cluster.
 fn write_snapshot(
     opened: &Opened,
     target: Target,
@@ -157,6 +159,7 @@ fn write_snapshot(
     output: &Path,
 ) -> Outcome<String> {
     let plan = opened.plan(target, None)?;
+    // For a target time, the user is told which revision it resolves to.
     if let (Target::Time(time_ms), Some(applied_ms)) = (target, plan.time_ms) {
         print(describe_resolved_time(time_ms, plan.revision, applied_ms).as_bytes());
         if plan.is_past_end {
@@ -201,7 +204,8 @@ fn write_snapshot(
     Ok(summary)
 }
 
-/// Runs `backup verify`: replays each selected timeline, and prints its problems.
+/// Runs `backup verify`: replays each selected timeline, and prints its problems. Fails if there are any, or if the
+/// latest state cannot be restored.
 async fn verify(location: Location) -> Outcome {
     let temp = temp_dir(&std::env::temp_dir())?;
     let dir = temp.path().to_owned();

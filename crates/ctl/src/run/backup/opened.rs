@@ -72,6 +72,7 @@ impl Location {
             instance_credentials: is_on("backup-instance-credentials", "INSTANCE_CREDENTIALS"),
             virtual_hosted: is_on("backup-virtual-hosted", "VIRTUAL_HOSTED"),
             kms_key: String::new(),
+            // Failed requests to the bucket are retried for minutes.
             is_patient: true,
         };
         let selector = if flags.is_given("timeline") {
@@ -90,7 +91,8 @@ impl Location {
         }))
     }
 
-    /// Lists the archive, and runs `work` on a thread that may block and apply entries.
+    /// Opens the archive and loads its catalog, then runs `work` with it. All of this blocks, so it runs on a separate
+    /// thread.
     pub(in crate::run) async fn read<T: Send + 'static>(
         self,
         work: impl FnOnce(&Opened) -> Outcome<T> + Send + 'static,
@@ -116,6 +118,7 @@ impl Location {
             catalog,
             selector: self.selector,
             checks_digests: self.checks_digests,
+            // A replay writes only temporary files, which need no sync.
             disk: Arc::new(NoSyncDisk(Arc::new(RealDisk))),
         })
     }
@@ -197,7 +200,8 @@ impl Opened {
         Ok(())
     }
 
-    /// Builds the state of a plan, with temporary files in `dir`.
+    /// Replays the archive as `plan` says, with temporary files in `dir`, and returns the resulting state. Prints a
+    /// warning for each damaged object that it avoided, and if the base snapshot comes from a member that had diverged.
     pub(in crate::run) fn replay(&self, plan: &Plan<'_>, dir: &Path) -> Outcome<Replay> {
         let progress = progress();
         let replay = Replay::run(&self.archive, plan, self.options(dir, &progress));
@@ -212,6 +216,7 @@ impl Opened {
         Ok(replay)
     }
 
+    /// Returns the options of a replay that has its temporary files in `dir` and is never canceled.
     pub(super) fn options<'a>(
         &'a self,
         dir: &'a Path,
@@ -245,7 +250,7 @@ pub(super) fn progress() -> impl Fn(Stage) {
         let is_too_soon = last_shown
             .get()
             .is_some_and(|at| at.elapsed() < PROGRESS_INTERVAL);
-        // Loading has no counter that a later report would update, so it is never skipped.
+        // `Stage::Load` has no counter and may not be reported again, so it is always shown.
         if is_too_soon && stage != Stage::Load {
             return;
         }
@@ -271,7 +276,8 @@ pub(in crate::run) fn temp_dir(parent: &Path) -> Outcome<TempDir> {
     dir.map_err(|e| Failure::error(format!("cannot write in {}: {e}", parent.display())))
 }
 
-/// Runs `work` on a thread that may block and apply entries.
+/// Runs `work` on a new thread, whose stack is large enough to apply nested transactions. Clears the progress line
+/// afterwards.
 pub(in crate::run) async fn on_thread<T: Send + 'static>(
     work: impl FnOnce() -> Outcome<T> + Send + 'static,
 ) -> Outcome<T> {

@@ -16,7 +16,9 @@ use crate::terminal::print_error;
 /// Time for which the pod of a removed member waits to be deleted. After its restart the member would add itself again.
 const REMOVED_PAUSE: Duration = Duration::from_secs(120);
 
-/// Runs the server as a child process until it exits or a signal asks to stop it.
+/// Runs the server as a child process, and returns when it has exited. A signal is passed on to it as SIGTERM.
+///
+/// On Kubernetes, if the server exits because its member was removed, this waits for `REMOVED_PAUSE` before it returns.
 pub(super) async fn run(variables: Variables, args: &[Vec<u8>]) -> Outcome {
     let mut interrupt = Interrupt::new()?;
     let environment = variables.for_server(args).map_err(Failure::error)?;

@@ -22,7 +22,8 @@ use super::block_on;
 use crate::failure::{Failure, Outcome};
 use variables::Variables;
 
-/// Does the work of the script at `path`. Returns `None` if there is no such script.
+/// Does the work of the script whose file name ends `path`, as the table above lists it. Returns `None` for any other
+/// name.
 pub(crate) fn main(path: &[u8], args: &[Vec<u8>]) -> Option<Outcome> {
     let variables = Variables::of_process;
     Some(match file_name(path) {

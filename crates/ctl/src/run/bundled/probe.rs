@@ -29,7 +29,8 @@ pub(super) async fn run(variables: &Variables) -> Outcome {
         Reply::Ready => return Ok(()),
         Reply::Unready(reason) | Reply::Unknown(reason) => reason,
     };
-    // Only the charts before version 10 set `STATE`.
+    // The result also decides liveness with TLS, and in the charts before version 10, which are the only ones to set
+    // `STATE`.
     let is_for_liveness = variables.get(STATE).is_some() || listener.scheme == "https";
     // The other members are assumed to listen with the same scheme and port.
     let mut other_urls = Vec::new();
@@ -38,6 +39,7 @@ pub(super) async fn run(variables: &Variables) -> Outcome {
             other_urls.push(with_host(listen_urls, url_parts(&peer_url).host));
         }
     }
+    // Without `linearizable_read`, the remaining checks do not need a leader.
     let (local_checks, others) = tokio::join!(
         get(&settings, &own_url, "/readyz?exclude=linearizable_read"),
         join_all(other_urls.iter().map(|url| get(&settings, url, "/readyz")))

@@ -17,7 +17,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Removes the members that `ETCD_INITIAL_CLUSTER` does not list. Failed requests are retried for [`RETRY_TIMEOUT`].
+/// Removes the members that `ETCD_INITIAL_CLUSTER` does not list, after the delay in `ETCD_PREUPGRADE_START_DELAY`.
+/// Failed requests are retried for [`RETRY_TIMEOUT`].
 pub(super) async fn run(variables: &Variables) -> Outcome {
     let delay_s = variables
         .get("ETCD_PREUPGRADE_START_DELAY")
@@ -48,8 +49,8 @@ pub(super) async fn run(variables: &Variables) -> Outcome {
     }
 }
 
-/// Removes the members that are not `staying`. The outer error is a failed request, which can be retried; the inner
-/// outcome is final.
+/// Removes the members that `staying` (names with URLs) does not list. The outer error is a failed request, which can
+/// be retried; the inner outcome is final.
 async fn prune(client: &Client, staying: &[(&str, String)]) -> Result<Outcome, CallError> {
     let deadline = || Some(Instant::now() + CALL_TIMEOUT);
     let request = pb::MemberListRequest { linearizable: true };

@@ -117,7 +117,10 @@ impl Variables {
         Ok(settings)
     }
 
-    /// Returns the environment of a server with these arguments, or the reason why it must not start.
+    /// Returns the environment for a server that is started with `args`, or the reason why it must not start.
+    ///
+    /// It is this environment without the variables that only the image reads, and with defaults for the settings that
+    /// neither a variable nor a flag gives.
     pub(super) fn for_server(&self, args: &[Vec<u8>]) -> Result<BTreeMap<String, String>, String> {
         self.check(has_flag(args, "ETCD_CONFIG_FILE"))?;
         let mut environment = self.0.clone();
@@ -137,15 +140,18 @@ impl Variables {
         if !self.is_yes(ALLOW_OPEN) {
             set_default("ETCD_REQUIRE_AUTH", "true");
         }
+        // The guard keeps empty members from bootstrapping a new cluster while the archive has data. It requires
+        // `--rejoin`.
         if self.get("ETCD_BACKUP_URL").is_some() && self.is_yes("ETCD_REJOIN") {
             set_default("ETCD_BACKUP_GUARD", "true");
         }
+        // The image also accepts bare hosts and other separators, but the server needs `NAME=URL,...`.
         if let Some(list) = environment.get_mut("ETCD_INITIAL_CLUSTER") {
             let members = self.initial_cluster().into_iter();
             *list = Vec::from_iter(members.map(|(name, url)| format!("{name}={url}"))).join(",");
         }
-        // The charts say `existing` after any upgrade, also after the one that asks for a restore. Members that rejoin
-        // bootstrap a cluster only if all of them are empty.
+        // A restore bootstraps a new cluster, but the charts set the state to `existing` in every upgrade. Removing the
+        // state is safe, because members with `--rejoin` bootstrap a cluster only if all of them are empty.
         if self.get("ETCD_INITIAL_SNAPSHOT").is_some() || self.is_yes("ETCD_BACKUP_RESTORE") {
             environment.remove(STATE);
         }
@@ -161,6 +167,7 @@ impl Variables {
     }
 
     /// Fails if the server would run without a root password by accident, or if an unsupported feature is configured.
+    /// `has_config_flag` is true if the server's arguments include `--config-file`.
     fn check(&self, has_config_flag: bool) -> Result<(), String> {
         if self.get(PASSWORD).is_none() && !self.is_yes(ALLOW_OPEN) {
             return Err(format!(

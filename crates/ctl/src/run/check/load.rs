@@ -130,6 +130,7 @@ impl Run {
         while let Some(number) = self.next_put().await {
             let random_suffix = self.random.hash_one(number).to_be_bytes();
             let mut key = [&self.prefix[..], &random_suffix].concat();
+            // The key is padded with zeros to the length that the load specifies.
             key.resize(self.prefix.len() + self.load.key_bytes, 0);
             let request = PutRequest {
                 key: key.into(),
@@ -157,6 +158,8 @@ impl Run {
                 per_second,
                 duration,
             } => {
+                // After a stall, the schedule restarts at most `CATCH_UP_MAX` in the past, so that no burst hides the
+                // stall.
                 let due = self.next_at.get().max(Instant::now() - CATCH_UP_MAX);
                 if due >= self.begun + duration {
                     return None;
@@ -210,7 +213,8 @@ pub(super) struct Report {
 }
 
 impl Report {
-    /// Counts one put, given its latency or its error text.
+    /// Counts one put, given its latency or its error text. Once there are `ERROR_KINDS_MAX` different texts, new ones
+    /// are counted together.
     pub(super) fn record(&mut self, result: Result<Duration, String>) {
         match result.map(|latency| latency.as_secs_f64()) {
             Ok(seconds) => {

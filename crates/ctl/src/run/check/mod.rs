@@ -127,7 +127,8 @@ pub(super) async fn datascale(invocation: Invocation) -> Outcome {
     conclude(&[verdict], true)
 }
 
-/// Returns the lines of the result, and true if the check has passed.
+/// Returns the result lines of `check perf`, and true if it has passed: without errors, and with its rate and latencies
+/// in limits.
 fn perf_verdict(report: &Report, wanted_rate: u32) -> (Vec<String>, bool) {
     let rate = report.puts_per_second();
     let slowest = report.slowest_seconds;
@@ -208,7 +209,8 @@ async fn check_prefix_is_unused(ctx: &Connected, mark: &str) -> Outcome {
     if found.kvs.is_empty() {
         return Ok(());
     }
-    // Differs from etcd, whose command deletes other keys if the shell splits or expands the prefix.
+    // The suggested command quotes the prefix. With etcd's unquoted text, a shell could split or expand the prefix, and
+    // the command would delete other keys.
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/_.:-".contains(c);
     let text = ctx.flags.string("prefix");
     let needs_quoting = text.is_empty() || text.starts_with('-') || !text.chars().all(is_plain);

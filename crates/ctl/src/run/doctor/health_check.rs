@@ -14,7 +14,7 @@ use super::responses::NoResponse;
 const READ_CHECK: &str = "/readyz/linearizable_read";
 const RESPONSE_BYTES_MAX: u64 = 16 << 20;
 const REASON_CHARS_MAX: usize = 500;
-/// Stands for a leader whose id the metrics do not tell.
+/// Placeholder for the leader's ID if another member leads. The metrics do not say which one.
 pub(super) const OTHER_MEMBER: u64 = u64::MAX;
 
 /// Examines the member at an endpoint over HTTP, and derives its status from its metrics and its `/health` page.
@@ -42,6 +42,7 @@ pub(super) async fn health_check(
     let metrics_page = metrics_page?;
     let health_page = health_page.unwrap_or_default();
     let metrics = Metrics::parse(&metrics_page);
+    // A page without a member ID is not a member's metrics. Its first line is reported as the reason.
     let Some(id) = ids(&metrics, "etcd_server_id").next() else {
         let first_line = metrics_page.lines().next().unwrap_or("empty response");
         let reason = String::from_iter(first_line.chars().take(REASON_CHARS_MAX));
@@ -82,6 +83,7 @@ pub(super) async fn health_check(
         ..Default::default()
     };
     Ok(Examined {
+        // A linearizable read is only tried if the member has a leader.
         fails_reads: status.leader != 0 && fails_reads(settings, endpoint, timeout).await,
         was_read: status.leader != 0,
         status: Ok(status),
@@ -100,7 +102,7 @@ async fn fails_reads(settings: &Settings, endpoint: &str, timeout: Duration) -> 
     }
 }
 
-/// Returns the ids of the members that the samples of a metric are about.
+/// Returns the member IDs in the metric `name`: the last label, in hexadecimal, of each sample with a positive value.
 pub(super) fn ids(metrics: &Metrics, name: &str) -> impl Iterator<Item = u64> {
     let samples = metrics.series(name).filter(|(_, value)| *value > 0.0);
     samples.filter_map(|(labels, _)| u64::from_str_radix(labels.last()?, 16).ok())

@@ -31,6 +31,7 @@ pub(super) async fn doctor(mut invocation: Invocation) -> Outcome {
             .remedy
             .replace("quoratectl ", &format!("quoratectl{connection} "));
         if let Some(command) = &mut finding.command {
+            // A command that is meant for a particular member keeps its own endpoints.
             if command.contains(" --endpoints ") {
                 *command += &flags_for_any_endpoint(flags);
             } else {
@@ -49,7 +50,8 @@ pub(super) async fn doctor(mut invocation: Invocation) -> Outcome {
     Ok(())
 }
 
-/// Returns the metrics URL of the member in this container, if that is the only endpoint.
+/// Returns the URL from `ETCD_LISTEN_METRICS_URLS` if the only endpoint is the member that this environment configures,
+/// as it is inside that member's container.
 fn local_metrics_url(endpoints: &[String]) -> Option<String> {
     let [endpoint] = endpoints else { return None };
     let variable = |name| std::env::var(name).unwrap_or_default();

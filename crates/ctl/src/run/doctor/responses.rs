@@ -28,14 +28,15 @@ impl NoResponse {
     }
 }
 
-/// The status at some URLs, and what the same URLs show without a login.
+/// The results of the `Status` call and of the HTTP health check, which needs no login, at each URL.
 pub(super) struct Responses {
     pub(super) statuses: ByUrl<pb::StatusResponse>,
     pub(super) health_checks: ByUrl<Examined>,
 }
 
 impl Responses {
-    /// Returns a member as it has responded at the first of its client URLs, or else of `endpoints`, that leads to it.
+    /// Returns the state of `member`, from the first of its client URLs, or else of `endpoints`, at which it returned
+    /// its status. If there is none, the result has the error of the first URL in place of a status.
     pub(super) fn examine(&self, member: pb::Member, endpoints: &[String]) -> Examined {
         let urls = Vec::from_iter(member.client_ur_ls.iter().chain(endpoints));
         let reached = urls.iter().find_map(|&url| {
@@ -67,9 +68,11 @@ impl Responses {
         }
     }
 
-    /// Combines a member's direct responses with the `activity` that a peer relayed from it, if any.
+    /// Returns the state of `member` from its direct responses and from the `activity` that a peer relayed from it, if
+    /// any.
     ///
-    /// The direct status is preferred, because it shows what clients see: the URL may lead into another cluster.
+    /// The direct status is preferred, because it shows what clients see: the URL may lead into another cluster. If
+    /// there is neither a direct status nor an activity, the member's health check is used.
     pub(super) fn combine(
         &self,
         member: pb::Member,
@@ -113,8 +116,8 @@ impl Responses {
         self.status(url).is_none()
     }
 
-    /// Returns the URLs with the ids of their leaders, if there is more than one leader. One list of members cannot show
-    /// that a URL leads into another cluster.
+    /// Returns each URL with the ID of the leader reported there, or `None` if all agree. Members that do not name a
+    /// leader are left out. This detects a URL that leads into another cluster, which a single member list cannot show.
     pub(super) fn different_leaders(&self) -> Option<Vec<(String, u64)>> {
         let mut leaders = Vec::new();
         for url in self.statuses.keys() {

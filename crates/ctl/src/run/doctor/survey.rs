@@ -34,8 +34,10 @@ impl Survey {
         Self { settings, timeout }
     }
 
-    /// Examines all members and returns the findings. `metrics_url` is that of a local member, which is asked if no
-    /// endpoint responds.
+    /// Examines all members and returns the findings. `compares_hashes` adds a comparison of their `HashKV`.
+    ///
+    /// If the members cannot be listed, only the HTTP health checks are used. `metrics_url` is that of a local member,
+    /// which is then asked if no endpoint responds.
     pub(super) async fn report(
         &self,
         compares_hashes: bool,
@@ -63,7 +65,8 @@ impl Survey {
             responses.combine(member, &self.settings.endpoints, activity)
         }));
         members.sort_by(|a, b| a.member.name.cmp(&b.member.name));
-        // A connected Quorate member would have responded through the others.
+        // A connected Quorate member would have reported through its peers. So a member can be connected and yet silent
+        // only if it is not in `activities`, or is foreign: etcd or an earlier release.
         mark_connected(&mut members, |id| {
             activities
                 .iter()
@@ -76,7 +79,8 @@ impl Survey {
             report.note_uncompared_members(&members);
         }
         brief.check_leaders(&responses, &mut report).await;
-        // If a member has a finding, a silent endpoint is most likely its own, and needs no second one.
+        // Endpoints without a response are reported only if no member has a finding. Otherwise they most likely belong
+        // to that member, and would repeat its finding.
         if report
             .findings
             .iter()
@@ -115,7 +119,8 @@ impl Survey {
         }
     }
 
-    /// Asks one member at a time for its hash at the newest revision that all have, because a hash can delay etcd's writes.
+    /// Compares the members' hashes at the newest revision that all have, and adds the result to `report`. One member
+    /// is asked at a time, because computing a hash can delay etcd's writes.
     async fn compare_hashes(&self, members: &[Examined], report: &mut Report) {
         let headers = members
             .iter()
@@ -138,7 +143,8 @@ impl Survey {
         report.check_hashes(revision, &hashes);
     }
 
-    /// Returns the report for the case that the members cannot be listed, because of `error`.
+    /// Builds a report from HTTP health checks, for when listing the members has failed with `error`. If no endpoint
+    /// responds, the local `metrics_url` is checked instead.
     async fn report_without_login(&self, error: &CallError, metrics_url: Option<String>) -> Report {
         let mut anonymous = self.brief();
         anonymous.settings.credentials = None;
@@ -149,6 +155,7 @@ impl Survey {
         }
         let mut report = report_of_health_checks(&responses.health_checks);
         anonymous.check_leaders(&responses, &mut report).await;
+        // With a quorum, no other finding explains `error`, so the skipped checks are reported.
         if report.has_quorum == Some(true) {
             let problem = format!("checks that require authentication were skipped: {error}");
             let remedy = match self.settings.credentials {
@@ -199,8 +206,9 @@ impl Survey {
         self.ask_with(urls, self).await
     }
 
-    /// Requests the status and the health check of each URL in parallel, the status with the settings of `caller`.
-    async fn ask_with(&self, urls: &BTreeSet<String>, caller: &Self) -> Responses {
+    /// Requests the status and the health check of each URL in parallel. The status call uses the credentials and the
+    /// timeout of `status_survey`, and the health check those of `self`.
+    async fn ask_with(&self, urls: &BTreeSet<String>, status_survey: &Self) -> Responses {
         let ask = async |url: &String| {
             // The status call would wait for a closed port to open. So a refused connection of the health check is the
             // only outer error, with which `try_join!` cancels that call.
@@ -211,7 +219,7 @@ impl Survey {
                 }
             };
             let status = async {
-                let status = caller.status(url).await;
+                let status = status_survey.status(url).await;
                 Ok(status.map_err(|error| NoResponse::because(error.to_string())))
             };
             let (status, check) = match tokio::try_join!(status, check) {
@@ -237,7 +245,8 @@ impl Survey {
             .collect()
     }
 
-    /// Returns the members as the one at an endpoint knows them. That needs no quorum, but a login does.
+    /// Returns a client for `endpoint`, and the member list as that member knows it. The list needs no quorum, but a
+    /// login does.
     async fn list(&self, endpoint: &str) -> Result<(Client, Vec<pb::Member>), CallError> {
         let client = client_for_endpoint(&self.settings, endpoint).await?;
         let request = pb::MemberListRequest {
@@ -267,7 +276,8 @@ impl Survey {
     }
 }
 
-/// Returns the report on the members that have responded without a login.
+/// Builds a report from health checks alone. A member that responded at several URLs counts once. Peers that appear
+/// only in the others' metrics are added as unreachable, and each URL that failed becomes a note.
 fn report_of_health_checks(health_checks: &ByUrl<Examined>) -> Report {
     let mut members = Vec::<Examined>::new();
     let mut errors = Vec::new();
@@ -290,7 +300,8 @@ fn report_of_health_checks(health_checks: &ByUrl<Examined>) -> Report {
         return report_of_no_member(&errors);
     }
     let silent_ids = silent_peer_ids(&members);
-    // No URL can be matched to an id, so the peers count as stopped only if there is a refused connection for each.
+    // The URLs of these peers are unknown. They count as stopped only if there are as many refused connections as
+    // peers.
     let is_refusing = refused_count >= silent_ids.len();
     for id in silent_ids {
         let member = pb::Member {

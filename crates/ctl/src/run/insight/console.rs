@@ -41,7 +41,7 @@ struct Console<'a> {
 pub(in crate::run) async fn console(invocation: Invocation) -> Outcome {
     let address = loopback_address(&invocation.flags.string("listen"))?;
     let ctx = invocation.connect().await?;
-    // A cluster that cannot be reached is reported before a URL is printed.
+    // This call only tests the connection, so that no URL is printed for an unreachable cluster.
     member_list(&ctx, false).await?;
     let cannot_listen = |error| Failure::error(format!("cannot listen on {address}: {error}"));
     let listener = TcpListener::bind(address).await.map_err(cannot_listen)?;
@@ -104,6 +104,7 @@ impl Console<'_> {
     /// Serves a page to anyone, or an API call to a client that sends the secret.
     async fn respond(&self, request: Request<Incoming>) -> Response<Bytes> {
         let (head, body) = request.into_parts();
+        // `route` answers requests for pages and rejects invalid ones. Only API calls continue below.
         let name = match Access::default().route(&head, false) {
             Route::Done(response) => return response,
             Route::Api(name) => name,

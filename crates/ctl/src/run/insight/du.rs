@@ -50,7 +50,8 @@ pub(in crate::run) async fn du(invocation: Invocation) -> Outcome {
     Ok(())
 }
 
-/// Formats at most `limit` of the `rows` and their total, followed by the limited prefixes and remarks.
+/// Formats at most `limit` of the `rows` and their total, followed by the prefixes that have limits and by remarks. A
+/// NOSPACE alarm is stated first.
 fn to_text(space: &Space, rows: &[Node], limit: usize) -> String {
     let if_history_known = |text: String| {
         if space.has_history {
@@ -101,7 +102,7 @@ fn to_text(space: &Space, rows: &[Node], limit: usize) -> String {
     format!("{alarm}{text}{limits}{}", remarks(space))
 }
 
-/// Returns the usage of the prefixes with limits, if there are any.
+/// Returns a table of at most `limit` prefixes that have limits, with their usage. It is empty if there are none.
 fn limit_table(rows: &[Limited], limit: usize) -> String {
     let cells = |row: &Limited| {
         let usage = |resource: Resource| {
@@ -164,7 +165,8 @@ fn remarks(space: &Space) -> String {
     text
 }
 
-/// Returns the command that frees the most, if there is much to free.
+/// Suggests a compaction if history fills most of the file, or else a defragmentation if free space does. Returns an
+/// empty text otherwise. `flags` are the connection flags for the suggested command.
 fn advice(space: &Space, flags: &str) -> String {
     let is_much = |size: i64| size >= ADVICE_BYTES_MIN && 2 * size >= space.file_bytes;
     if is_much(space.root.sizes.history_bytes) {

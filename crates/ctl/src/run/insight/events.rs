@@ -25,8 +25,10 @@ pub(in crate::run) async fn events(invocation: Invocation) -> Outcome {
     };
     let mut response: EventsResponse = operate(&cluster, "Events", request).await?;
     let omitted = response.events.len().saturating_sub(limit);
+    // The events are sorted oldest first, so this keeps the newest ones.
     response.events.drain(..omitted);
     for event in &mut response.events {
+        // An event may suggest a command that undoes it, which must reach the same cluster.
         if !event.command.is_empty() {
             event.command += &connection_flags(&ctx.flags, &ctx.settings);
         }

@@ -13,7 +13,8 @@ use crate::failure::{Failure, Outcome};
 use crate::run::Invocation;
 use crate::run::backup::moment;
 
-/// Runs `history`: prints the newest versions of a key, each compared with the one before.
+/// Runs `history`: prints the newest versions of a key, each compared with the one before. Fails after printing if the
+/// member has no leader, since the result may be stale.
 pub(in crate::run) async fn history(invocation: Invocation) -> Outcome {
     if invocation.args.len() != 1 {
         return Err(Failure::bad_args("history requires one key"));
@@ -22,6 +23,7 @@ pub(in crate::run) async fn history(invocation: Invocation) -> Outcome {
     // One more version than `--limit` is read, which shows whether there are older ones.
     let wanted = limit(&ctx)?.saturating_add(1);
     let cluster = Remote::new(&ctx);
+    // Reads up to `limit` versions below revision `before`, newest first. 0 starts at the newest version.
     let read = async |key: &[u8], before, limit| {
         let request = HistoryRequest {
             key: escape(key),
@@ -39,6 +41,7 @@ pub(in crate::run) async fn history(invocation: Invocation) -> Outcome {
         key = &pasted;
         history = read(key, 0, wanted).await?;
     }
+    // A response may hold fewer versions than requested, so the older ones are read in further pages.
     while history.has_more
         && history.versions.len() < wanted
         && let Some(oldest) = history.versions.last()

@@ -37,7 +37,8 @@ pub(super) fn extras(ctx: &Connected) -> quorate_console::Extras {
     }
 }
 
-/// Returns the key that is printed as `text`. It is tried if there is none with just these bytes.
+/// Returns the key whose escaped form, as these commands print it, is `text`. Callers try it if `text` itself matches
+/// no key.
 fn from_printed(text: &[u8]) -> Vec<u8> {
     str::from_utf8(text).map_or_else(|_| text.to_vec(), quorate_insight::text::unescape)
 }

@@ -29,6 +29,7 @@ pub(in crate::run) async fn slow(invocation: Invocation) -> Outcome {
         let since_ms = ctx.flags.duration("since").as_millis();
         calls.retain(|call| u128::from(age_ms(call)) <= since_ms);
     }
+    // The calls are sorted slowest first.
     calls.truncate(limit);
     print_either(&ctx, &slow, || {
         let calls = &slow.result.calls;

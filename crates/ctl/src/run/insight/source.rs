@@ -56,7 +56,8 @@ impl<'a> Remote<'a> {
         }
     }
 
-    /// Calls a method that etcd lacks. If the endpoint runs etcd, finds a Quorate member, and keeps to it until a call fails.
+    /// Calls a method that etcd lacks. If the endpoint runs etcd, finds a Quorate member and repeats the call there.
+    /// Later calls go to that member until one fails.
     async fn call_quorate<Q: Message + Clone + 'static, A: Message + Default + 'static>(
         &self,
         path: &str,
@@ -86,7 +87,8 @@ impl<'a> Remote<'a> {
         result
     }
 
-    /// Returns a client of another member that has `quorate.Insight`.
+    /// Probes all endpoints and members' client URLs, and returns a client for the first one that serves
+    /// `quorate.Insight`.
     async fn find_quorate(&self) -> Option<Rc<Client>> {
         let members = member_list(self.ctx, false).await.ok()?.members;
         let urls = members.iter().flat_map(|member| &member.client_ur_ls);
@@ -121,6 +123,7 @@ impl<'a> Remote<'a> {
 }
 
 impl Source for Remote<'_> {
+    /// Calls the method at `path`. Quorate's own methods go to a member that has them.
     async fn call<Q: Message + Clone + 'static, A: Message + Default + 'static>(
         &self,
         path: &str,
@@ -132,6 +135,7 @@ impl Source for Remote<'_> {
         if path.starts_with(PATH) || path.starts_with(OPERATOR_PATH) {
             return self.call_quorate(path, request).await;
         }
+        // A transaction may write, so it is not retried once it may have reached a server.
         let retry = match path.ends_with("/Txn") {
             true => RetryPolicy::NonRepeatable,
             false => RetryPolicy::Repeatable,
@@ -150,7 +154,8 @@ impl Source for Remote<'_> {
 }
 
 impl Cluster for Remote<'_> {
-    /// Watches the prefix for [`WATCH_TIME`], and returns the changes after revision `after`.
+    /// Watches the prefix for [`WATCH_TIME`], and returns the changes after revision `after`. If that revision is
+    /// compacted, the result has `has_gap` set, and its revision is the compact revision.
     async fn changes(&self, prefix: &[u8], after: i64) -> Result<Changes, Failure> {
         let all = prefix_request(prefix);
         let deadline = Instant::now() + WATCH_TIME;

@@ -73,7 +73,8 @@ impl<'a> Changes<'a> {
         }
     }
 
-    /// Begins at `revision`.
+    /// Begins at `revision`. Counts the keys just before it, so that a later compaction can be checked for missed
+    /// changes.
     pub(super) async fn from_revision(
         source: &'a Connected,
         prefix: &'a [u8],
@@ -87,7 +88,7 @@ impl<'a> Changes<'a> {
         let counted = source
             .client
             .call("KV/Range", &request, None, RetryPolicy::Repeatable);
-        // The revision may be compacted, or lie in the future.
+        // The count stays unknown if that revision is compacted or lies in the future.
         let counted: Option<RangeResponse> = counted.await.ok();
         changes.key_count = counted.map(|response| response.count);
         changes
@@ -102,7 +103,9 @@ impl<'a> Changes<'a> {
         std::future::pending().await
     }
 
-    /// Watches the source until a watch fails for good, and opens a new watch after a broken stream or a harmless compaction.
+    /// Sends the changes of the source to `queue` until an error ends that. Opens a new watch after a broken stream, or
+    /// after a compaction that has hidden no change. `newest_copied` is the highest revision of a key in the first
+    /// copy.
     async fn follow(&mut self, queue: &Sender, newest_copied: &Cell<i64>) -> Outcome<Infallible> {
         loop {
             match self.watch(queue).await {
@@ -125,7 +128,8 @@ impl<'a> Changes<'a> {
                 Err(error) => {
                     let client = &self.source.client;
                     retry::recover(client, error).await.map_err(to_failure)?;
-                    // Old versions of etcd report a stale token as a missing permission. If the login fails, the watch says why.
+                    // A new login comes before each new watch, because old versions of etcd report a stale token as a
+                    // missing permission. A login error is ignored, since the next watch reports the cause.
                     let _ = client.log_in(self.source.deadline()).await;
                 }
             }
@@ -168,7 +172,8 @@ impl<'a> Changes<'a> {
         }
     }
 
-    /// Moves past the events of a response, or to the progress that it reports.
+    /// Sets the next revision to read past the events of a response, or past the progress that it reports. Updates
+    /// `key_count` by the keys that the events create and delete.
     fn advance(&mut self, response: &WatchResponse) {
         let progress = response.header.map_or(0, |header| header.revision);
         let last = response.events.last().map_or(progress, revision);
@@ -188,6 +193,7 @@ impl<'a> Changes<'a> {
     /// Adds the events of a response to the queue. Waits while it holds [`QUEUE_BYTES_MAX`] or [`QUEUE_BATCHES_MAX`].
     async fn enqueue(&self, response: WatchResponse, queue: &Sender) {
         let bytes = response.encoded_len() + response.events.capacity() * size_of::<Event>();
+        // The cap lets an oversized response pass once the queue is empty, instead of waiting forever.
         let bytes = u32::try_from(bytes)
             .unwrap_or(u32::MAX)
             .min(QUEUE_BYTES_MAX);
@@ -200,7 +206,8 @@ impl<'a> Changes<'a> {
         let _ = queue.send(Ok(batch)).await;
     }
 
-    /// Returns true if the keys at `revision` are those that were read: none is newer, and none is missing.
+    /// Returns true if the keys at `revision` match the changes read so far: none was modified from revision
+    /// `self.next` on, and their number shows that none was deleted. Returns false if the expected number is unknown.
     async fn is_unchanged_at(&self, revision: i64) -> Outcome<bool> {
         let request = RangeRequest {
             min_mod_revision: self.next,

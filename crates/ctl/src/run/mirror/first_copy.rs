@@ -110,7 +110,8 @@ impl Pages {
         };
         let is_unread = self.unread_from.as_ref().is_some_and(|from| kv.key >= from);
         if is_unread {
-            // A later page has the result of a put. It cannot remove a key that the destination has from an earlier run.
+            // A put is skipped, since a later page will contain its result. A deletion is written, since no page can
+            // remove a key that the destination still has from an earlier run.
             return event.r#type() == EventType::Delete;
         }
         let page_of_key = self.revisions.range::<Bytes, _>(..=&kv.key).next_back();

@@ -53,8 +53,9 @@ pub(super) struct Changes {
 }
 
 impl Changes {
-    /// Compares the `old` state with the state `now`, and lists the changes: all of them in a dry run, and otherwise the
-    /// first of each kind.
+    /// Compares the `old` state with the state `now`, and stores the writes that restore `old`. Lists them in `report`:
+    /// all of them in a dry run, and otherwise the first `LISTED_MAX` of each kind. A key whose old lease no longer
+    /// exists is skipped.
     ///
     /// With `until`, a key is only rolled back if it changed between `old` and `until`, and has not changed since.
     pub(super) async fn between<'a>(
@@ -71,6 +72,7 @@ impl Changes {
         let mut leases = BTreeMap::from([(0, true)]);
         while let Some(key) = first_key([Some(old), until.as_deref_mut(), Some(now)]).await? {
             let now_kv = now.take(&key);
+            // `take_checked` fails if the old state comes from a history that the current key cannot descend from.
             let old_kv = old.take_checked(&key, now_kv.as_ref())?;
             // The version to undo is the one at `until`, or else the current one.
             let until_kv;
@@ -81,9 +83,11 @@ impl Changes {
                 }
                 None => &now_kv,
             };
+            // There is nothing to undo if the key is as it was, either now or at `until`.
             if contents(&old_kv) == contents(&now_kv) || contents(&old_kv) == contents(undone_kv) {
                 continue;
             }
+            // A key that changed again after `until` keeps its newer value.
             if contents(undone_kv) != contents(&now_kv) {
                 counts.superseded += 1;
                 continue;
@@ -171,7 +175,8 @@ fn contents(kv: &Option<KeyValue>) -> Option<(&[u8], i64)> {
     kv.as_ref().map(|kv| (&kv.value[..], kv.lease))
 }
 
-/// Returns true if a lease still exists. `known` has the earlier results.
+/// Returns true if a lease still exists, which the server shows by a TTL that is not negative. `known` caches the
+/// results.
 async fn has_lease(ctx: &Connected, known: &mut BTreeMap<i64, bool>, id: i64) -> Outcome<bool> {
     if let Some(exists) = known.get(&id) {
         return Ok(*exists);

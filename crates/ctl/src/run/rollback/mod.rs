@@ -23,12 +23,13 @@ use super::invocation::{Connected, to_failure};
 use crate::failure::{Failure, Outcome};
 use crate::terminal::print_error;
 
-/// Runs `rollback`. If it ends while it writes, says how to finish it.
+/// Runs `rollback`. If it fails or is interrupted while it writes, tells the user how to finish it.
 pub(super) async fn rollback(invocation: Invocation) -> Outcome {
     let prefix = &arguments::prefix(&invocation)?;
     let wanted = Wanted::of(&invocation.flags)?;
     let mut ctx = invocation.connect().await?;
-    // The first call logs why the cluster is not reached. Later refusals are expected, and the command reports them itself.
+    // This first read logs warnings that explain an unreachable cluster. The client is then created again without
+    // warnings, because later refusals are expected and this command reports them itself.
     header(&ctx, prefix).await?;
     ctx.settings.warn = |_| {};
     ctx.client = Client::new(ctx.settings.clone())
@@ -49,8 +50,9 @@ pub(super) async fn rollback(invocation: Invocation) -> Outcome {
     report.finish(outcome)
 }
 
-/// Compares the states, asks for confirmation, and writes the changes. While it writes, `unfinished` has the revision
-/// of the old state.
+/// Compares the wanted state with the current one, asks for confirmation, writes the changes, and prints the command
+/// that undoes them. While it writes, `unfinished` holds the revision of the old state, so that the caller can say how
+/// to resume.
 async fn run(
     ctx: &Connected,
     prefix: &[u8],
@@ -83,7 +85,8 @@ async fn run(
         return Ok(());
     }
     confirm(&ctx.flags, "Write these changes?").await?;
-    // The undo of a whole prefix comes first, so that it is known after an interruption too.
+    // The undo command is printed before the writes, so that the user has it after an interruption too. With
+    // `--until-revision` it is printed afterwards, because it needs the revision at which the writes end.
     let undo = undo_command(ctx, prefix, header(ctx, prefix).await?.revision);
     if until.is_none() {
         report.show_undo(undo.clone());
@@ -100,7 +103,8 @@ async fn run(
     unwritten.into_outcome()
 }
 
-/// Returns the keys at `--until-revision`, if that is given.
+/// Returns the keys at `--until-revision`, or `None` if that is not given. Fails if it is before the target revision
+/// `back_to`.
 async fn until<'a>(
     ctx: &'a Connected,
     prefix: &[u8],

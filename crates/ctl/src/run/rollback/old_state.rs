@@ -22,8 +22,9 @@ pub(super) async fn find<'a>(
     location: Option<Box<Location>>,
 ) -> Outcome<Pages<'a>> {
     let now = header(ctx, prefix).await?;
-    // A timeline that is named may have another lineage than the cluster.
+    // With `--timeline`, only the archive is used, because that timeline may be another history than the cluster's.
     let may_use_cluster = !ctx.flags.is_given("timeline");
+    // A time is first resolved to a revision by any member that can do so.
     if may_use_cluster && let Target::Time(time_ms) = target {
         for endpoint in &ctx.settings.endpoints {
             let answer = ask_member(ctx, endpoint, prefix, now.cluster_id, time_ms).await;
@@ -52,8 +53,10 @@ pub(super) async fn find<'a>(
     Ok(Pages::new(ctx, origin, prefix, revision))
 }
 
-/// Builds the state of a moment from the archive. `now` is a current header of the cluster. Also returns true if the
-/// timeline was not named, and is that of a shadow.
+/// Replays the archive up to `target`. `now` is a current response header of the cluster.
+///
+/// The second result is true if the timeline was chosen automatically and was written by a shadow, a live copy of this
+/// cluster. Its history may then differ from the cluster's, which the caller must check.
 pub(super) async fn replay(
     ctx: &Connected,
     target: Target,
@@ -64,7 +67,7 @@ pub(super) async fn replay(
     let temp = temp_dir(&std::env::temp_dir())?;
     let dir = temp.path().to_owned();
     let is_named = ctx.flags.is_given("timeline");
-    // The file of the replay needs no name once it is built.
+    // The directory is removed when this function returns. The replay keeps using its open database file.
     let build = move |opened: &Opened| {
         let plan = opened.plan(target, Some(now.cluster_id))?;
         if let Target::Time(time_ms) = target {
@@ -76,6 +79,7 @@ pub(super) async fn replay(
         let cluster_id = plan.chain.timeline.cluster_id;
         text.line(&format!("Reading timeline {id} of cluster {cluster_id:x}"));
         let is_of_shadow = !is_named && cluster_id != now.cluster_id;
+        // A shadow cannot be ahead of the cluster that it copies, unless that cluster was restored to an older state.
         if is_of_shadow && plan.revision > now.revision {
             return Err(other_history());
         }
@@ -90,7 +94,8 @@ pub(super) fn other_history() -> Failure {
     )
 }
 
-/// Fails if a time lies after the end of the archive, unless the cluster has not changed since.
+/// Fails if the target time of `plan` lies after the end of its timeline, unless the cluster has not changed since that
+/// end. `now` is a current response header of the cluster.
 fn check_reached(opened: &Opened, plan: &Plan<'_>, now: ResponseHeader) -> Outcome {
     // A live timeline is one to which this cluster may still add entries.
     let is_live = plan.is_newest && opened.catalog.is_of(&plan.chain, now.cluster_id);
@@ -112,7 +117,9 @@ fn check_reached(opened: &Opened, plan: &Plan<'_>, now: ResponseHeader) -> Outco
     )))
 }
 
-/// Returns the revision at a time, and the time at which a member has applied it; `None` if that member is not sure.
+/// Asks the member at `endpoint` which revision was current at `time_ms`. Returns it, with the time in Unix
+/// milliseconds at which the member applied it. Returns `None` if the member does not know, fails to respond, or is not
+/// in the cluster `cluster_id`.
 async fn ask_member(
     ctx: &Connected,
     endpoint: &str,
@@ -120,7 +127,8 @@ async fn ask_member(
     cluster_id: u64,
     time_ms: u64,
 ) -> Option<(i64, u64)> {
-    // A member that is cut off would name the last revision that it has got. After a linearizable read it has all.
+    // A linearizable read first makes the member catch up. Otherwise a partitioned member would name its own last
+    // revision.
     let mut settings = ctx.settings.clone();
     settings.endpoints = vec![endpoint.to_owned()];
     let client = Client::new(settings).await.ok()?;

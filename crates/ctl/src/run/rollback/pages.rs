@@ -103,8 +103,9 @@ impl<'a> Pages<'a> {
         self.page.pop_front_if(|kv| kv.key == key)
     }
 
-    /// Works like [`Self::take`], but fails if the key as it is `now` cannot descend from a shadow's version. A shadow
-    /// that was down does not know that its source was restored.
+    /// Works like [`Self::take`], but if the keys come from a shadow's archive, fails unless the current version `now`
+    /// can descend from the archived one. A shadow is a live copy of the cluster, and if it was down, it may have
+    /// missed a restore.
     pub(super) fn take_checked(
         &mut self,
         key: &Bytes,
@@ -134,6 +135,7 @@ impl<'a> Pages<'a> {
             };
             match response {
                 Ok(page) => {
+                    // Later pages are read at the revision of the first one.
                     if self.request.revision == 0 {
                         self.request.revision = page.header.unwrap_or_default().revision;
                     }
@@ -147,8 +149,9 @@ impl<'a> Pages<'a> {
         }
     }
 
-    /// Turns to the archive for an old state, and to a newer revision for the current one. The keys that were read stay valid,
-    /// since each write is guarded by the revision of its own key.
+    /// Lets the reading continue after its revision was compacted. An old state continues from the archive, or fails
+    /// without one. The current state continues at the newest revision, which is safe because each write is guarded by
+    /// the revision of its key.
     async fn leave_compacted(&mut self) -> Outcome {
         let Origin::History(location) = &mut self.origin else {
             self.request.revision = 0;

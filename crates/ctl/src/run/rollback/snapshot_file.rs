@@ -14,7 +14,8 @@ use crate::run::backup::opened::on_thread;
 use crate::run::offline::{check_exists, load_image};
 use crate::terminal::show_progress;
 
-/// Loads a file. Returns `revision`, or else the file's newest one, and a reader that has it.
+/// Loads the snapshot file at `path`, and prints its range of revisions to `text`. Returns `revision`, or else the
+/// file's newest one, and a reader of the file's keys. Fails if the file does not contain that revision.
 pub(super) async fn open(
     text: TextOutput,
     path: PathBuf,

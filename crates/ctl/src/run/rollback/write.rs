@@ -28,7 +28,7 @@ pub(super) struct Left {
 }
 
 impl Left {
-    /// Fails if there are such keys.
+    /// Fails if any key was refused or was changed by another client, with advice for each case.
     pub(super) fn into_outcome(self) -> Outcome {
         let changed = self.changed_meanwhile;
         if self.refused > 0 {
@@ -46,7 +46,7 @@ impl Left {
     }
 }
 
-/// Writes all changes, and lists the keys that it leaves.
+/// Writes all changes in batches. Keys that cannot be written are listed in `report`, and counted in the result.
 pub(super) async fn write_all(
     ctx: &Connected,
     mut changes: Changes,
@@ -75,7 +75,8 @@ pub(super) async fn write_all(
     }
 }
 
-/// Writes a batch. One that is refused is halved until the keys are found that cause it.
+/// Writes a batch in one transaction. If that is refused, it is halved repeatedly, so that all keys are written except
+/// those that cause the refusal. These are counted in `left` and listed in `report`.
 async fn write_batch(
     ctx: &Connected,
     batch: &[Change],
@@ -99,6 +100,7 @@ async fn write_batch(
             continue;
         };
         match refusal {
+            // The key would have been deleted with its lease, so this is not a failure of the command.
             Refusal::LeaseEnded => {}
             Refusal::ChangedMeanwhile => left.changed_meanwhile += 1,
             _ => left.refused += 1,
@@ -116,7 +118,7 @@ async fn send_txn(
     request: &TxnRequest,
     changes: &[Change],
 ) -> Outcome<Option<Refusal>> {
-    // The guards keep a repeated call from writing twice.
+    // The transaction is safe to retry, because its comparisons fail once it has been applied.
     let call = ctx
         .client
         .call("KV/Txn", request, ctx.deadline(), RetryPolicy::Repeatable);
@@ -131,6 +133,8 @@ async fn send_txn(
     if response.succeeded {
         return Ok(None);
     }
+    // The comparison also fails if an earlier attempt has written the key. Larger batches get here after the caller has
+    // split them.
     if let [change] = changes
         && is_done(ctx, change).await?
     {
@@ -149,6 +153,7 @@ async fn is_done(ctx: &Connected, change: &Change) -> Outcome<bool> {
     Ok(now.map(|kv| (kv.value, kv.lease)) == change.old.clone().map(|kv| (kv.value, kv.lease)))
 }
 
+/// Returns the comparison that holds if the key has not been modified since the difference was computed.
 fn guard(change: &Change) -> Compare {
     Compare {
         key: change.key.clone(),
@@ -158,6 +163,7 @@ fn guard(change: &Change) -> Compare {
     }
 }
 
+/// Returns the request that puts the old value back, or deletes a key that did not exist then.
 fn operation(change: &Change) -> RequestOp {
     let key = change.key.clone();
     let request = match &change.old {

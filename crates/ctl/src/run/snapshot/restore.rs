@@ -55,10 +55,11 @@ pub(in crate::run) fn restore(invocation: &Invocation) -> Outcome {
     };
     check_is_plain(&restore.backup)?;
     log_info("restoring snapshot", &restore);
-    // An existing directory was prepared for the member's user.
+    // If the directory exists, it was prepared for the member's user, so the new files get its owner.
     let disk = data::disk_for_owner_of(&restore.data_dir).unwrap_or_else(data::disk);
     let restored = run(&disk, &restore)?;
     let dirs = Directories::new(&restore.data_dir, restore.wal_dir.as_deref());
+    // This adds the symbolic link through which a member opens its database.
     link_database(&*disk, &dirs).map_err(|error| Failure::error(error.to_string()))?;
     if flags.bool("for-etcd") {
         convert_for_etcd(&disk, &dirs).map_err(|error| Failure::error(error.to_string()))?;
@@ -68,8 +69,9 @@ pub(in crate::run) fn restore(invocation: &Invocation) -> Outcome {
     Ok(())
 }
 
-/// Converts a directory that was just restored, and removes the files in Quorate's format. A restore accepts only empty
-/// directories, so all kept files are its own.
+/// Converts a directory that was just restored to etcd's format, and removes the files in Quorate's format that the
+/// conversion keeps. That is safe because a restore starts from an empty directory, so no older files can be among
+/// them.
 fn convert_for_etcd(
     disk: &Arc<dyn Disk>,
     dirs: &Directories,
@@ -86,7 +88,7 @@ fn run(disk: &Arc<dyn Disk>, restore: &RestoreConfig) -> Result<Restored, Failur
     let dirs = [Some(&restore.data_dir), restore.wal_dir.as_ref()];
     let before: Vec<DirContents<'_>> = dirs.into_iter().flatten().map(DirContents::read).collect();
     restore_backup(disk, restore).map_err(|error| {
-        // These errors mean that the directory may be in use, and that nothing was created there.
+        // After these two errors nothing is removed: the restore has created nothing, and the directory may be in use.
         if !matches!(error, ImageError::NotEmpty(_) | ImageError::WalDirExists(_)) {
             before.iter().for_each(DirContents::remove_new_entries);
         }

@@ -33,7 +33,7 @@ const REQUESTS_MAX: usize = 5;
 /// Interval at which the progress line is updated.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Runs `snapshot save`.
+/// Runs `snapshot save`: downloads a snapshot to the given file or stream, and prints a confirmation.
 pub(in crate::run) async fn save(invocation: Invocation) -> Outcome {
     if invocation.args.len() != 1 {
         return Err(Failure::bad_args(
@@ -50,7 +50,7 @@ pub(in crate::run) async fn save(invocation: Invocation) -> Outcome {
     if !version.is_empty() {
         text += &format!("\nServer version {version}");
     }
-    // The message must not end up in the snapshot.
+    // If the snapshot itself goes to a standard stream, the message must use another one, or is left out.
     if !used_streams.stdout {
         print(format!("{text}\n").as_bytes());
     } else if !used_streams.stderr {
@@ -62,6 +62,7 @@ pub(in crate::run) async fn save(invocation: Invocation) -> Outcome {
 /// Downloads the backup to its target and verifies its hash; on failure or a signal, removes the temporary file. Returns the
 /// version that the server reports.
 async fn fetch(ctx: &Connected, target: Target, path: &Path) -> Result<String, String> {
+    // If the snapshot goes to standard error, log lines would corrupt it.
     let is_silent = target.used_std_streams().stderr;
     let log_info = |message: &str, fields: &[(&str, &str)]| {
         if !is_silent {
@@ -114,8 +115,8 @@ async fn fetch(ctx: &Connected, target: Target, path: &Path) -> Result<String, S
     Ok(download.version)
 }
 
-/// Connects, and returns the endpoint. Of several, prefers a voter that reaches a quorum, since another member may have old
-/// data.
+/// Connects, and returns the endpoint to download from. Of several, picks the first that serves a linearizable read,
+/// since a member without a quorum may have stale data. If none does, warns and takes any that is reachable.
 async fn choose_endpoint(ctx: &Connected, deadline: Deadline) -> Result<&str, String> {
     let endpoint_count = ctx.settings.endpoints.len();
     if endpoint_count > 1 {
@@ -207,7 +208,8 @@ impl Download {
         }
     }
 
-    /// Requests the backup from the server, and writes it to the target while hashing it. The inner error is that of the target.
+    /// Requests the backup from the server, and writes it to the target while hashing it. The outer error is a failed
+    /// call, and the inner one a failed write to the target.
     async fn receive(
         &mut self,
         ctx: &Connected,
@@ -228,6 +230,7 @@ impl Download {
             }
             self.size += u64::try_from(message.blob.len()).unwrap_or(u64::MAX);
             self.tail.extend_from_slice(&message.blob);
+            // The stream ends with the hash itself, so the last bytes are held back in `tail` and not hashed.
             let hashed_len = self.tail.len().saturating_sub(IMAGE_HASH_BYTES);
             self.hash.update(&self.tail[..hashed_len]);
             self.tail.drain(..hashed_len);
@@ -241,6 +244,8 @@ impl Download {
     /// Fails unless the received bytes end with the SHA-256 hash of the image before it.
     fn check(&self) -> Result<(), String> {
         let size = self.size;
+        // The image consists of whole sectors, so a complete download is longer than a multiple of them by exactly the
+        // hash.
         if size % SECTOR_BYTES != HASH_BYTES {
             return Err(format!("sha256 checksum not found [bytes: {size}]"));
         }

@@ -29,6 +29,7 @@ const KEY_HASH_BYTES: usize = 16;
 /// Number of rows that are read from a database at once. Each may be as large as a request.
 const STEP_ROWS: usize = 32;
 
+/// Runs `snapshot status`: prints the summary of a backup, and logs the quota that etcd would need for it.
 pub(in crate::run) fn status(invocation: &Invocation) -> Outcome {
     let [path] = invocation.args.as_slice() else {
         return Err(Failure::bad_args(
@@ -43,7 +44,7 @@ pub(in crate::run) fn status(invocation: &Invocation) -> Outcome {
     check_is_plain(path)?;
     let backup = read_status(path).map_err(|e| Failure::error(e.to_string()))?;
     print(&printer.backup_status(&backup)?);
-    // Standard output has the columns of etcdutl, which scripts read.
+    // The quota is logged instead of printed, so that standard output keeps the columns of etcdutl, which scripts read.
     let quota_bytes = etcd_quota_bytes(backup.total_bytes);
     log::write_values(
         "info",
@@ -59,6 +60,7 @@ pub(in crate::run) fn status(invocation: &Invocation) -> Outcome {
 /// Verifies a backup or a database file of Quorate, and returns its summary: the CRC of its content, its last revision,
 /// the number of keys that are not deleted, its size in etcd's format and its storage version.
 fn read_status(path: &Path) -> Result<Backup, ImageError> {
+    // An image is a file in etcd's format. Any other file is tried as Quorate's database.
     let not_an_image = match ImageReader::open(&RealDisk, path) {
         Ok(image) if image.buckets().next().is_none() => {
             return Err(ImageError::NoTables(path.to_owned()));
@@ -67,14 +69,17 @@ fn read_status(path: &Path) -> Result<Backup, ImageError> {
         Err(error @ quorate_snap::Error::NotAnImage { .. }) => error,
         Err(error) => return Err(error.into()),
     };
+    // Opening a database may write to it. This disk keeps such writes from reaching the file.
     let view = Arc::new(CopyOnWriteDisk::new(Arc::new(RealDisk)));
     match Backend::open(view, path, quorate_backend::Options::default()) {
         Err(quorate_backend::Error::ForeignFile { .. }) => Err(not_an_image.into()),
+        // No entry was ever applied to this database, so it is empty.
         Ok(backend) if backend.durable().index == 0 => Err(ImageError::NoTables(path.to_owned())),
         opened => database_status(&opened?),
     }
 }
 
+/// Verifies a file in etcd's format, and returns the summary of the rows of all its buckets.
 fn image_status(image: &ImageReader) -> Result<Backup, ImageError> {
     check_image(image)?;
     let mut summary = Summary::default();
@@ -121,7 +126,8 @@ impl Summary {
         self.backup.hash = crc32c_append(self.backup.hash, name);
     }
 
-    /// Adds a row to the CRC, and updates the revision, the live keys or the storage version. Rows must come in key order.
+    /// Adds a row to the CRC, and updates the revision, the live keys or the storage version. Rows must come in key
+    /// order, which for the key bucket is the order of revisions.
     fn add_row(&mut self, bucket: &[u8], key: &[u8], value: Bytes) {
         let backup = &mut self.backup;
         backup.hash = crc32c_append(backup.hash, key);

@@ -141,7 +141,8 @@ impl Target {
         Ok(())
     }
 
-    /// Syncs the backup if the target supports that, and renames the temporary file, if any, to its final path.
+    /// Syncs the backup if the target supports that. Then renames the temporary file, if any, to its final path and
+    /// syncs its directory.
     pub(super) fn finish(&self) -> Result<(), String> {
         let Some(file) = &self.file else {
             return Ok(());
@@ -156,7 +157,8 @@ impl Target {
         };
         let (from, to) = (part.display(), path.display());
         fs::rename(part, path).map_err(|e| format!("could not rename {from} to {to} ({e})"))?;
-        // Not every directory can be read or synced, and etcdctl does not try.
+        // An error is ignored, because some directories cannot be opened or synced. etcdctl does not sync the directory
+        // at all.
         let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
         let _ = RealDisk.sync_dir(dir.unwrap_or(".".as_ref()));
         Ok(())

@@ -19,7 +19,8 @@ pub(super) struct Keyboard {
 }
 
 impl Keyboard {
-    /// Returns `None` unless the program runs in the foreground of a terminal, and prints there.
+    /// Switches the terminal to unbuffered input without an echo, and starts a thread that reads the keys. Returns
+    /// `None` unless the program runs in the foreground of a terminal, and prints there.
     pub(super) fn open() -> Outcome<Option<Self>> {
         let is_in_foreground =
             io::stdout().is_terminal() && tcgetpgrp(io::stdin()) == Ok(rustix::process::getpgrp());

@@ -42,7 +42,8 @@ enum View {
     Clients,
 }
 
-/// Runs `top`. On a terminal, keys switch between the views and the sort orders.
+/// Runs `top`: shows a view until `--iterations` is reached. On a terminal, keys switch between the views and the sort
+/// orders.
 pub(super) async fn top(invocation: Invocation) -> Outcome {
     let interval = invocation.flags.duration("interval");
     if interval < INTERVAL_MIN || invocation.flags.int("iterations") < 0 {
@@ -67,6 +68,7 @@ pub(super) async fn top(invocation: Invocation) -> Outcome {
     let mut measure = measure
         .ok_or_else(|| Failure::bad_args("--sort-by must be ops, bytes, scanned or events"))?;
     let ctx = invocation.connect().await?;
+    // Keys are not read for a single frame, or if the frames are JSON, which only the views of traffic support.
     let is_live =
         !ctx.flags.bool("once") && (view == View::Members || ctx.printer.format != Format::Json);
     let keyboard = if is_live { Keyboard::open()? } else { None };
@@ -165,6 +167,7 @@ async fn show(ctx: &Connected, interval: Duration, help: &str) -> Outcome {
         ticks.tick().await;
         let endpoints = endpoints(ctx, &members, &probes);
         probes = sample_all(endpoints, probes, &settings, timeout).await;
+        // The member list is refreshed through any member that has responded.
         let responding = probes
             .iter()
             .filter(|probe| probe.row.now.is_ok())
@@ -203,10 +206,13 @@ async fn member_list(client: &Client, timeout: Duration) -> Result<Vec<Member>, 
     Ok(list.members)
 }
 
-/// Returns the endpoints to sample: with `--cluster` the first client URL of each member, otherwise the given ones. The given
-/// ones are added if no member has responded at its URL in the last `probes`, as behind a tunnel.
+/// Returns the endpoints to sample: with `--cluster` the first client URL of each member, otherwise the given ones.
+///
+/// If none of the members' URLs responded in the previous round, `probes`, the given endpoints are added. They may be
+/// the only way to the cluster, for example through a tunnel.
 fn endpoints(ctx: &Connected, members: &[Member], probes: &[Probe]) -> Vec<String> {
-    // A gRPC proxy lists itself without an id, and often with a default URL at which it does not listen.
+    // Members without an ID are skipped: a gRPC proxy lists itself that way, often with a default URL at which it does
+    // not listen.
     let mut endpoints: Vec<String> = members
         .iter()
         .filter(|member| member.id != 0 && ctx.flags.bool("cluster"))

@@ -30,7 +30,9 @@ pub(super) fn sort(traffic: &mut Traffic, measure: usize) {
     by(&mut traffic.connections, measure);
 }
 
-/// Returns a frame of at most `width` columns. The main table gets the lines that the others leave of `height`.
+/// Returns a frame of the keys or the clients, at most `width` columns wide: the totals, the main table and smaller
+/// ones below it. The main table gets the lines that the rest leaves of `height`. `measure` is the index in `MEASURES`
+/// by which the rows are sorted.
 pub(super) fn render(
     all: &OfCluster<Traffic>,
     view: View,
@@ -40,6 +42,7 @@ pub(super) fn render(
 ) -> String {
     let traffic = &all.result;
     let total = all.result.total;
+    // A table shows a rate of zero as `-`, but the sentence needs a number.
     let [reads, writes, bytes, _, events] = numbers(&total).map(|text| text.replace('-', "0"));
     let mut head = format!(
         "Per second: {reads} reads, {writes} writes, {bytes} bytes, {events} events. Sorted by {}.\n",

@@ -96,7 +96,7 @@ impl Reader {
         to_prefix.ends_with(b"/") != self.prefix.ends_with(b"/")
     }
 
-    /// Goes to the first key.
+    /// Returns to the start of the file and reads its header, so that the first key comes next.
     pub(super) fn rewind(&mut self) -> Outcome {
         self.line_number = 0;
         self.keys = 0;
@@ -119,7 +119,9 @@ impl Reader {
         Ok(())
     }
 
-    /// Returns the next key, under its new prefix, with its value. Returns `None` at the end of an intact file.
+    /// Returns the next key, under its new prefix, with its value. Returns `None` at the end of an intact file. Fails
+    /// if the keys are out of order or outside the prefix, or if the closing line is missing, has another key count, or
+    /// is not the last one.
     pub(super) fn next_key(&mut self) -> Outcome<Option<(Bytes, Bytes)>> {
         let (key, value) = match self.next_line()? {
             Some(Line::Key { key, value }) => (key.0, value.0),
@@ -147,7 +149,8 @@ impl Reader {
         Ok(Some((target.into(), value.into())))
     }
 
-    /// Returns the next line that is not blank.
+    /// Parses the next line that is not blank, or returns `None` at the end of the file. Accepts UTF-8, and UTF-16 with
+    /// a byte order mark.
     fn next_line(&mut self) -> Outcome<Option<Line>> {
         loop {
             let mut bytes = Vec::new();
@@ -193,7 +196,8 @@ impl Reader {
     }
 }
 
-/// Opens the input so that it can be read twice. A pipe is copied for that.
+/// Opens `path`, or standard input for `-`, so that it can be read twice. Input that cannot seek, such as a pipe, is
+/// copied to temporary storage.
 fn open_input(path: &Path) -> Outcome<Box<dyn Input>> {
     let mut pipe: Box<dyn Read> = Box::new(io::stdin());
     if path != Path::new("-") {

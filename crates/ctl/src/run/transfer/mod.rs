@@ -54,6 +54,7 @@ pub(super) async fn export(invocation: Invocation) -> Outcome {
     let mut is_first = true;
     loop {
         let page = read_page(&ctx, &bounded, &mut request).await?;
+        // Later pages are read at the revision of the first one.
         if request.revision <= 0 {
             request.revision = page.header.unwrap_or_default().revision;
         }
@@ -63,7 +64,7 @@ pub(super) async fn export(invocation: Invocation) -> Outcome {
             is_first = false;
         }
         for kv in &page.kvs {
-            // Without its lease, a lock would never be released.
+            // An export does not carry leases. A key that has one, such as a lock, would never expire after an import.
             if kv.lease != 0 {
                 leased += 1;
                 continue;
@@ -90,7 +91,8 @@ pub(super) async fn export(invocation: Invocation) -> Outcome {
     Ok(())
 }
 
-/// Reads a page, and lowers its limit until `bounded` accepts the response. A single key may have any size.
+/// Reads a page through `bounded`, a client that refuses large responses. After each error status, lowers the limit in
+/// `request` and tries again. At a limit of one key it uses the normal client, so that a single large key can be read.
 async fn read_page(
     ctx: &Connected,
     bounded: &Client,
@@ -115,7 +117,8 @@ async fn read_page(
     .await
 }
 
-/// Runs `import`: checks the whole file, and then writes its keys in batches.
+/// Runs `import`: checks the whole file, and then writes its keys in batches. Without `--overwrite`, existing keys with
+/// another value are kept, and the command fails at the end.
 pub(super) async fn import(invocation: Invocation) -> Outcome {
     let [path] = &invocation.args[..] else {
         return Err(Failure::bad_args("import needs one file"));
@@ -135,7 +138,7 @@ pub(super) async fn import(invocation: Invocation) -> Outcome {
         ));
     }
     reader.rewind()?;
-    // A damaged file must change nothing.
+    // The whole file is read once before any write, so that a damaged file changes nothing.
     while reader.next_key()?.is_some() {}
     reader.rewind()?;
     let ctx = invocation.connect().await?;

@@ -26,7 +26,10 @@ pub(super) struct Counts {
 }
 
 impl Counts {
-    /// Writes a batch. If the cluster refuses it because of some key, writes one key at a time.
+    /// Creates the missing keys of a batch in one transaction, then handles the existing ones, and updates the counts.
+    ///
+    /// If the cluster refuses the batch because of some key, writes one key at a time. A single key that is too large
+    /// for a transaction is written with a plain put.
     pub(super) async fn write(&mut self, ctx: &Connected, batch: &[Pair]) -> Outcome {
         let creations = batch.iter().map(|(key, value)| create(key, value));
         let written = match txn(ctx, creations.collect()).await {
@@ -47,7 +50,8 @@ impl Counts {
         written.map_err(|error| self.failure(&batch[0], &error))
     }
 
-    /// Counts the responses to the creations, and replaces the other values if that is asked for.
+    /// Counts the keys of `batch` by the `responses` to their `create` operations. With `--overwrite`, replaces the
+    /// values of existing keys that differ, in a second transaction.
     async fn replace(
         &mut self,
         ctx: &Connected,
@@ -69,7 +73,7 @@ impl Counts {
         Ok(())
     }
 
-    /// Reads a key, and then puts it. The largest values leave no room in a request for a comparison.
+    /// Writes a key with a separate read and put, for a value so large that the request has no room for a comparison.
     async fn write_without_txn(
         &mut self,
         ctx: &Connected,
@@ -87,7 +91,8 @@ impl Counts {
         Ok(())
     }
 
-    /// Returns true if an existing key stays as it is, and counts it then.
+    /// Returns true if an existing key stays as it is: it already has `value`, or `--overwrite` is not set. Such a key
+    /// is counted.
     fn count_if_kept(&mut self, ctx: &Connected, existing: &KeyValue, value: &Bytes) -> bool {
         if existing.value == value {
             self.equal += 1;

@@ -52,12 +52,14 @@ pub(super) async fn import(invocation: Invocation) -> Outcome {
     let layout = Layout::new(&invocation.flags.string("prefix"));
     let import = Import::new(&layout, &dump, now_ns().unsigned_abs()).map_err(to_failure)?;
     let ctx = invocation.connect().await?;
-    // `begin` requires an empty v2 store, and `restart` an unfinished import.
+    // The transaction `begin` succeeds only on an empty v2 store. If it fails, `restart` takes over from an unfinished
+    // import.
     if !commit(&ctx, import.begin).await? && !commit(&ctx, import.restart).await? {
         return Err(Failure::error(
             "the cluster already has v2 keys, users or roles; an import requires an empty v2 store",
         ));
     }
+    // Each step is a transaction that succeeds only while no other import has taken over.
     for step in import.steps {
         let is_current = commit(&ctx, step).await.map_err(|failure| {
             let cause = failure.message.unwrap_or_default();
@@ -111,6 +113,7 @@ pub(super) async fn export(invocation: Invocation) -> Outcome {
             let page: RangeResponse = ctx
                 .call("KV/Range", request, ctx.deadline(), RetryPolicy::Repeatable)
                 .await?;
+            // All later pages are read at the revision of the first one.
             if revision == 0 {
                 revision = page.header.map_or(0, |header| header.revision);
             }

@@ -28,7 +28,8 @@ struct Source<'a> {
 }
 
 /// Reads the v2 tree of the cluster at `url`: all nodes that it lists, and the hidden ones that `--hidden` names. Fails
-/// if the tree changes between these reads in each of a few attempts.
+/// if the tree changes between these reads in each of a few attempts. Prints warnings about data that HTTP cannot
+/// deliver: other hidden nodes, bytes that are not UTF-8, and users and roles.
 pub(super) async fn read(url: &str, flags: &Flags) -> Result<Dump, String> {
     let source = Source::new(url, flags)?;
     let mut paths = flags.list("hidden");

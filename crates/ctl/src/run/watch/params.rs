@@ -39,6 +39,7 @@ pub(super) struct Environment {
 }
 
 impl Environment {
+    /// Reads `ETCDCTL_WATCH_KEY` and `ETCDCTL_WATCH_RANGE_END`. Fails if only the range end is set.
     pub(super) fn read() -> Outcome<Environment> {
         let variable = |name: &str| std::env::var_os(name).unwrap_or_default().into_vec();
         let environment = Environment {
@@ -61,10 +62,12 @@ impl Environment {
     }
 }
 
-/// Returns the keys and the command of `watch`. `raw` is the whole command line, and `parsed` has the arguments that
-/// are not flags.
+/// Returns the key with its optional range end, and the command to run for each event. `raw` is the whole command line,
+/// and `parsed` has the arguments that are not flags. The key comes from `environment` or from the arguments; having
+/// both is an error.
 ///
-/// The flag parser drops `--`. The command is therefore found in `raw` and removed from the end of `parsed`.
+/// The command follows `--`, which the flag parser drops. It is therefore found in `raw` and removed from the end of
+/// `parsed`.
 pub(super) fn arguments(
     raw: &[Vec<u8>],
     parsed: &[Vec<u8>],
@@ -97,7 +100,8 @@ pub(super) fn arguments(
     Ok(([environment.words(), keys].concat(), exec))
 }
 
-/// Returns the flags, keys and command of an interactive line without its first word.
+/// Parses the words after `watch` in an interactive line. Returns the flags, the key with its optional range end, and
+/// the command after `--`. The key comes from `environment` or from the line; having both is an error.
 pub(super) fn interactive_arguments(
     line: &[Vec<u8>],
     environment: &Environment,

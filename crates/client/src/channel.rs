@@ -98,7 +98,9 @@ impl Opened {
     }
 }
 
-/// Opens a channel, and waits at most `timeout` for the first frame of the server.
+/// Opens a channel, and waits at most `timeout` for the first frame of the server, its HTTP/2 preface.
+///
+/// The socket is opened here instead of by tonic, and wrapped so that it reports the result of its first read.
 pub(crate) async fn open(
     endpoint: Endpoint,
     settings: &Settings,
@@ -137,6 +139,8 @@ pub(crate) async fn open(
         dialer: settings.dialer.clone(),
         dial_timeout: settings.dial_timeout,
     };
+    // tonic does not wait for the server's first frame. Its result is judged below, together with that of the first
+    // read.
     let connected = builder.connect_with_connector(connector).await;
     let Ok(reported) = tokio::time::timeout(timeout, first_read).await else {
         return Err(ConnectError::unreachable(
@@ -182,6 +186,8 @@ fn builder(endpoint: &Endpoint, settings: &Settings, uses_tls: bool) -> tonic::t
         .user_agent(USER_AGENT)
         .expect("the name is plain text")
         .initial_stream_window_size(settings.stream_window_bytes)
+        // With a window for each stream, the connection's own window is the largest possible, so that an unread stream
+        // does not block the others.
         .initial_connection_window_size(settings.stream_window_bytes.map(|_| WINDOW_BYTES_MAX));
     match ping_interval(settings.keepalive_time) {
         None => builder,
@@ -214,6 +220,8 @@ impl tower_service::Service<Uri> for Connector {
         Poll::Ready(Ok(()))
     }
 
+    /// Returns the socket that `open` has prepared on the first call. Later calls dial the endpoint again, or fail with
+    /// `Reconnect::Never`.
     fn call(&mut self, _: Uri) -> Self::Future {
         let first = self.first.take();
         let endpoint = self.endpoint.clone();
@@ -268,6 +276,8 @@ impl Observed {
 }
 
 impl AsyncRead for Observed {
+    /// Reads from the socket and counts the bytes. After the first read, reports whether the server has begun to speak
+    /// HTTP/2.
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -281,7 +291,8 @@ impl AsyncRead for Observed {
             let preface = match (&result, first_byte) {
                 (Err(error), _) => Err(go_error_text(error)),
                 (Ok(()), None) => Err("EOF".to_owned()),
-                // The first frame has the settings. It is shorter than 64 KiB, so the first byte of its length is zero.
+                // A server's first frame is SETTINGS. It is shorter than 64 KiB, so the first byte of its 24-bit length
+                // is zero.
                 (Ok(()), Some(0)) => Ok(()),
                 (Ok(()), Some(_)) => Err("the response is not HTTP/2".to_owned()),
             };

@@ -210,7 +210,8 @@ impl Client {
         Ok(&self.settings.endpoints[at])
     }
 
-    /// Connects within `period`, and awaits a call of this client for as long as the connection transfers data.
+    /// Awaits `call`, a call of this client, with no deadline but a check for progress: connecting may take one
+    /// `period`, and the connection must then receive data in each further `period`.
     ///
     /// # Errors
     /// If the call fails, or after a `period` in which the connection has received hardly any data.
@@ -226,6 +227,7 @@ impl Client {
         let (_, opened) = self.connect(Instant::now().checked_add(period)).await?;
         let result = opened.progress.unless_stalled(period, call).await;
         result.unwrap_or_else(|| {
+            // The call has stalled. If it was waiting to reconnect, the connection error says why.
             let cause = self.connect_error.borrow().clone();
             Err(cause.map_or(CallError::DeadlineExceeded, CallError::NotConnected))
         })
@@ -245,7 +247,8 @@ impl Client {
         *self.next.borrow_mut() = index;
     }
 
-    /// Returns the stream of a response. Drops a channel that takes no more calls.
+    /// Unwraps the result of opening a stream. If the call was never sent, drops the channel, so that the next one
+    /// tries another endpoint.
     fn stream_of<A>(&self, response: Result<Response<A>, CallError>) -> Result<A, CallError> {
         if matches!(&response, Err(CallError::Status(status)) if is_unsent(status)) {
             self.drop_channel();
@@ -268,7 +271,7 @@ impl Client {
         }
         let mut grpc = self.grpc(deadline).await?;
         let mut request = self.request(request.clone(), deadline);
-        // The old token stays in use for other calls during a login, but would make the login fail.
+        // A login is sent without the old token, which would make it fail. Other calls keep using that token meanwhile.
         if method == AUTHENTICATE {
             request.metadata_mut().remove("token");
         }
@@ -284,6 +287,7 @@ impl Client {
             .max_encoding_message_size(self.settings.max_request_bytes);
         if let Err(error) = grpc.ready().await {
             self.drop_channel();
+            // A `ConnectError` as the source marks the call as not sent, so that even a write may be retried.
             let mut status = Status::unavailable(error.to_string());
             status.set_source(Arc::new(ConnectError::unreachable(error.to_string())));
             return Err(CallError::Status(status));
@@ -305,7 +309,9 @@ impl Client {
         request
     }
 
-    /// Gets a new token, if there are credentials. Unary calls do that by themselves when their token has expired.
+    /// Sets the token for later calls: the one in the settings, or a new one from a login with the password. Does
+    /// nothing without credentials, and clears the token if authentication is off. Unary calls log in by themselves
+    /// when their token has expired.
     ///
     /// # Errors
     /// If the deadline passes, or if the server rejects the credentials.
@@ -343,7 +349,8 @@ impl Client {
         Ok(())
     }
 
-    /// Returns a new token, or `None` if authentication is off.
+    /// Sends the login request, with retries on other endpoints. Returns the new token, or `None` if authentication is
+    /// off.
     async fn authenticate(
         &self,
         request: &AuthenticateRequest,
@@ -377,7 +384,10 @@ impl Client {
         can_log_in && stale_messages.iter().any(|stale| reason.ends_with(stale))
     }
 
-    /// Handles a call that has failed `failures` times. Returns true if it may be sent again, which is then on the next endpoint.
+    /// Returns true if a call that has failed `failures` times, last with `error`, may be sent again.
+    ///
+    /// Also logs the failure unless the call was never sent, and drops the connection if the server did not answer, so
+    /// that the next attempt uses the next endpoint.
     fn retry_elsewhere(
         &self,
         method: &str,

@@ -87,7 +87,8 @@ impl Endpoint {
             .unwrap_or(Authority::from_static("localhost"))
     }
 
-    /// Returns the name that the certificate of the server must have.
+    /// Returns the name that the certificate of the server must have: the host without its port, IPv6 zone or trailing
+    /// dot.
     pub(crate) fn host(&self) -> &str {
         let name = self.name();
         let host = split_host_port(name).map_or(name, |(host, _port)| host);

@@ -77,6 +77,8 @@ impl http_body::Body for GatedBody {
     type Data = Bytes;
     type Error = Status;
 
+    /// Passes on the frames of the body. The frame that completes the first message's length is held back until the
+    /// future from the gate is ready.
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

@@ -46,6 +46,7 @@ pub async fn http_get_response(
     let tls = endpoint
         .tls(settings.tls.as_ref())
         .map_err(io::Error::other)?;
+    // The TLS settings are rebuilt without ALPN, so that the server does not negotiate HTTP/2.
     let tls = tls
         .map(|tls| ClientTls::new(&tls.options, &[]))
         .transpose()
@@ -60,7 +61,7 @@ pub async fn http_get_response(
     .map_err(ConnectError::into_io_error)?;
     let authorization =
         authorization.map_or_else(String::new, |value| format!("Authorization: {value}\r\n"));
-    // In version 1.0 the body has no chunks, and ends with the connection.
+    // With HTTP/1.0 the body is not chunked, and ends when the server closes the connection.
     let request = format!(
         "GET {path} HTTP/1.0\r\nHost: {}\r\n{authorization}\r\n",
         endpoint.authority()
@@ -70,7 +71,7 @@ pub async fn http_get_response(
     let mut response = Vec::new();
     let mut socket = socket.take(bytes_max);
     match socket.read_to_end(&mut response).await {
-        // Some servers close the connection without the last message of TLS.
+        // `UnexpectedEof` is accepted, because some servers close the connection without TLS's `close_notify`.
         Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => return Err(error),
         _ if socket.limit() == 0 => return Err(io::Error::other("the response is too large")),
         _ => {}

@@ -17,7 +17,8 @@ impl Progress {
         self.0.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Awaits a call, whose response may be large or wait behind others. Returns `None` after a `period` without a transfer.
+    /// Awaits `call` for as long as the channel keeps receiving data, since its response may be large or queued behind
+    /// others. Returns `None` after a `period` with fewer than `TRANSFER_BYTES_MIN` received bytes.
     pub(crate) async fn unless_stalled<T>(
         &self,
         period: Duration,

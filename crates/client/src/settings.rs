@@ -41,7 +41,8 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Waits for the lookup of an endpoint, so that a slow resolver does not use up the deadline of the first call.
+    /// Starts the DNS lookups of all TCP endpoints and waits until one succeeds or all fail, so that a slow resolver
+    /// does not use up the deadline of the first call.
     ///
     /// # Cancel safety
     /// It can be dropped at any time.

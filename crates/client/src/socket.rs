@@ -48,6 +48,7 @@ pub(crate) async fn open(
     };
     match tls.connect(endpoint.host(), socket).await {
         Ok(stream) => Ok(Box::new(stream)),
+        // A timeout is not classified as a failed handshake, since a later attempt may well succeed.
         Err(error) if error.kind() == io::ErrorKind::TimedOut => Err(ConnectError::unreachable(
             "authentication handshake failed: i/o timeout",
         )),
@@ -65,7 +66,8 @@ async fn dial(dialer: &Dialer, address: &Address, limit: Duration) -> io::Result
         Address::Tcp(address) => {
             let (host, _) = split_host_port(address)
                 .ok_or_else(|| io::Error::other("missing port in address"))?;
-            // The lookup continues after a timeout, and the next attempt joins it. The limit only lets the caller report it.
+            // The timeout only ends the wait, so that the caller can report it. The lookup continues, and the next
+            // attempt reuses it.
             let lookup = timeout(limit, dialer.resolve(address)).await;
             let addresses =
                 lookup.map_err(|_| io::Error::other(format!("lookup {host}: i/o timeout")))??;

@@ -24,7 +24,8 @@ const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const ONLY_RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Client {
-    /// Returns the current channel with the index of its endpoint, or connects to an endpoint. Retries until one can be connected.
+    /// Returns the current channel with the index of its endpoint. If there is none or it has closed, dials the
+    /// endpoints until one connects or `deadline` passes. The error then has the recorded reason why dialing failed.
     pub(super) async fn connect(&self, deadline: Deadline) -> Result<(usize, Opened), CallError> {
         let current = self.channel.borrow().clone();
         match current {
@@ -66,6 +67,7 @@ impl Client {
         let mut dials = JoinSet::new();
         loop {
             if let Some(at) = undialed.next() {
+                // The first endpoint of the list decides whether the others use TLS.
                 let endpoint =
                     Endpoint::parse(&endpoints[at]).following(&Endpoint::parse(&endpoints[0]));
                 let settings = self.settings.clone();

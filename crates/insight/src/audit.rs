@@ -1,7 +1,7 @@
 //! Lines of the audit log, and their queue. A thread of the server writes them to the file.
 //!
-//! The files are rotated, so each line pushes out an old one. [`AuditLog::record`] is therefore for callers who have the right to
-//! do what the line says, and [`AuditLog::record_limited`] for all others.
+//! The files are rotated, so a flood of lines would push out the old ones. [`AuditLog::record`] is therefore only for
+//! authorized requests. All others go through [`AuditLog::record_limited`], which limits their rate for each user.
 mod line;
 
 use std::collections::BTreeMap;
@@ -87,7 +87,8 @@ impl Queue {
         true
     }
 
-    /// Queues the counts of the skipped lines, if that is due.
+    /// Queues one line for each user with the number of its skipped lines. Does so at most once per `LINE_INTERVAL_MS`,
+    /// unless the log is closing.
     fn report_skipped(&mut self, now_ms: u64) {
         let is_due = self.is_closed || now_ms.abs_diff(self.reported_ms) >= LINE_INTERVAL_MS;
         if self.skipped.is_empty() || !is_due {
@@ -146,7 +147,8 @@ impl AuditLog {
         self.push(&mut self.queue.lock(), unix_ms, &line);
     }
 
-    /// Appends `line`, a JSON object, with the time as its first field. Counts it as dropped if the queue is full.
+    /// Appends `line`, a JSON object, with the time as its first field, or counts it as dropped if the queue is full.
+    /// Wakes the writer for the first line of a batch, and when the batch is full.
     fn push(&self, queue: &mut Queue, unix_ms: u64, line: &impl serde::Serialize) {
         let len_before = queue.bytes.len();
         if len_before >= QUEUE_BYTES_MAX {
@@ -194,8 +196,9 @@ impl AuditLog {
         format!("{},\"dropped\":{lines}}}\n", line_start(unix_ms))
     }
 
-    /// Waits for lines, and swaps them into the empty `batch`. It may stay empty while skipped lines wait for their report.
-    /// Returns false if the log is closed, so that this is the last batch.
+    /// Blocks the writer thread until lines are ready, and swaps them into the empty `batch`. The batch may stay empty
+    /// while the report of skipped lines is not due yet. Returns false if the log is closed, so that this is the last
+    /// batch.
     pub fn take(&self, unix_time_ms: fn() -> u64, batch: &mut Vec<u8>) -> bool {
         let mut queue = self.queue.lock();
         let is_empty = |queue: &mut Queue| queue.bytes.is_empty() && !queue.is_closed;

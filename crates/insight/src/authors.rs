@@ -29,7 +29,8 @@ struct Entry {
 }
 
 impl Authors {
-    /// Adds a revision after all others, and forgets the oldest ones.
+    /// Records the author of `revision`, which must be above all recorded ones. Drops the oldest entries to stay within
+    /// `BYTES_MAX`.
     pub fn add(&mut self, revision: i64, author: Author) {
         // Revisions from the same connection, method and user share one `Author`.
         let share_key = (author.remote, author.method);

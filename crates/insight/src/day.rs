@@ -31,12 +31,13 @@ pub struct Day {
 }
 
 impl Day {
-    /// Adds the sample since the last reading.
+    /// Adds a sample for the time between the previous reading and this one. The first reading only sets the starting
+    /// point.
     pub fn add(&mut self, reading: Reading) {
         let Some(before) = self.last.replace(reading.clone()) else {
             return;
         };
-        // The clock may have stepped back.
+        // If the clock has stepped back, samples that now lie in the future are dropped.
         self.samples
             .retain(|sample| sample.unix_ms < reading.unix_ms);
         if self.samples.len() == SAMPLES_MAX {
@@ -73,7 +74,7 @@ fn sample(before: &Reading, now: &Reading) -> Sample {
     let took = Duration::from_millis(now.unix_ms.saturating_sub(before.unix_ms).max(1_000));
     let rate = |increase: f64| (increase / took.as_secs_f64()) as f32;
     let value = |name| new.value(name).unwrap_or(0.0) as f32;
-    // The last bucket's bound is infinite, which JSON cannot represent.
+    // The value is capped at 60 s, because the last bucket's bound is infinite, which JSON cannot represent.
     let p99 = |name| new.p99(&old, name).unwrap_or(0.0).min(60.0) as f32;
     Sample {
         unix_ms: now.unix_ms,

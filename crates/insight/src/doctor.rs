@@ -88,11 +88,12 @@ impl Finding {
 }
 
 impl Report {
-    /// Runs all checks. `now_s` is the time in seconds since 1970.
+    /// Runs all checks on the responses of `members`, and counts the healthy voters. `now_s` is the time in seconds
+    /// since 1970.
     pub fn of(members: &[Examined], now_s: f64) -> Self {
         let voters = Vec::from_iter(members.iter().filter(|m| !m.member.is_learner));
         let voters_with_leader = voters.iter().filter(|m| m.has_leader() == Some(true));
-        // Such a member is known only by its ID, from the metrics of another one.
+        // A member without any URL is known only by its ID, from the metrics of another one. It may be a learner.
         let is_unlisted = |m: &pb::Member| m.peer_ur_ls.is_empty() && m.client_ur_ls.is_empty();
         let mut report = Self {
             voters: voters.len(),
@@ -104,6 +105,8 @@ impl Report {
             .iter()
             .filter_map(|examined| examined.status.as_ref().ok());
         let committed = statuses.map(|status| status.raft_index).max().unwrap_or(0);
+        // These two checks come first: the checks of each member use the foreign peers and the quorum state that they
+        // record.
         report.check_foreign_peers(members);
         report.check_service(members, now_s);
         for examined in members {
@@ -148,6 +151,7 @@ impl Report {
             return None;
         }
         let quorum = self.voters / 2 + 1;
+        // Voters with a broken link to another one may be unable to help in an election, so they are not spare.
         let spare = self
             .healthy_voters
             .saturating_sub(quorum + self.unlinked_voters);
@@ -167,7 +171,8 @@ impl Report {
         }
     }
 
-    /// Adds the gravest finding: the members at these URLs have different leaders. No voter then counts as one to spare.
+    /// Adds a critical split-brain finding, unless a finding about foreign members exists already. `leaders` has each
+    /// URL with the ID of the leader reported there. In both cases, the failure tolerance becomes 0.
     pub fn add_split(&mut self, leaders: &[(String, u64)]) {
         self.intact_voters = 0;
         let mut urls = BTreeMap::<u64, BTreeSet<&str>>::new();
@@ -185,7 +190,7 @@ impl Report {
             "Clients get different data: the members have different leaders (split brain). {}.",
             Vec::from_iter(descriptions).join("; ")
         );
-        // The other findings of this kind have the same cause, and say more about it.
+        // An existing "foreign" finding has the same cause, and describes it in more detail.
         if self
             .findings
             .iter()
@@ -212,7 +217,8 @@ impl Report {
         })
     }
 
-    /// Adds a warning about a member, or about the cluster.
+    /// Adds a warning about `member`, or about the cluster if that is `None`. `check` names the check that found it.
+    /// Returns the finding, so that the caller can make it critical or suggest a command.
     pub fn add(
         &mut self,
         check: &'static str,
@@ -277,7 +283,8 @@ impl Report {
             .critical();
     }
 
-    /// Finds two members with one leader that have different revisions after the same entry.
+    /// Reports the first two members that have the same leader, term and applied index but different revisions. Such
+    /// members have diverged.
     fn check_revisions(&mut self, members: &[Examined]) {
         let applied = Vec::from_iter(members.iter().filter_map(Applied::of));
         for one in &applied {
@@ -305,7 +312,8 @@ impl Report {
         }
     }
 
-    /// Reports repairs of the last day, damage that a scrub has found, and a scrub that is overdue.
+    /// Reports repairs of the last day, damage that a scrub has found, and a scrub that is overdue. A repair in
+    /// progress and the time of the last scrub become notes.
     fn check_healing(&mut self, examined: &Examined, metrics: &Metrics, now_s: f64) {
         let who = Some(examined);
         let label = examined.label();

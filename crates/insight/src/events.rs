@@ -118,7 +118,8 @@ impl EventLog {
     }
 }
 
-/// Joins the events of members, which come with their names. One that several have seen appears once, with its earliest time.
+/// Merges the events of all members into one list, the oldest first. `members` has each member's name with its events.
+/// An event that several have seen appears once, with its earliest time and all their names.
 #[must_use]
 pub fn merge(members: impl IntoIterator<Item = (String, Vec<Event>)>) -> Vec<Event> {
     let named = members

@@ -42,7 +42,8 @@ impl Span {
 /// Beginning of a column in milliseconds since 1970, and its sums by prefix.
 pub type Column = (u64, BTreeMap<String, Counts>);
 
-/// Returns the prefix under which a range is counted: its first two segments, as far as all its keys have them.
+/// Returns the prefix under which the range from `key` to `end` is counted: up to two segments of the prefix that all
+/// its keys share, or its first `FLAT_PREFIX_BYTES` if it has no separator.
 pub(crate) fn group_of(key: &[u8], end: &[u8]) -> String {
     let key = common_prefix(key, end);
     let key = &key[..key.len().min(PREFIX_BYTES_MAX)];
@@ -62,7 +63,8 @@ pub(crate) struct HeatLog {
 }
 
 impl HeatLog {
-    /// Adds `counts`, multiplied by `factor`, to the prefix in the current column of both spans.
+    /// Adds `counts`, multiplied by `factor`, to the prefix in the current column of both spans. If a column is full,
+    /// its lighter half is first merged into `OTHERS`.
     pub(crate) fn record(&mut self, now_ms: u64, prefix: &str, counts: &Counts, factor: f64) {
         for column in [self.minutes.at(now_ms), self.hours.at(now_ms)] {
             if let Some(sum) = column.get_mut(prefix) {

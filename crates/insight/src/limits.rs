@@ -84,7 +84,8 @@ impl Amounts {
         self.all()[resource as usize]
     }
 
-    /// Returns the highest share of a limit, in thousandths.
+    /// Returns the highest ratio of an amount to its limit, in thousandths. Resources whose limit is 0, which means
+    /// none, are ignored.
     #[must_use]
     pub fn per_mille_of(self, limits: Self) -> i64 {
         let share = |resource| {
@@ -117,7 +118,8 @@ impl AddAssign for Amounts {
 }
 
 impl Limited {
-    /// Returns a sentence about its state, without a full stop.
+    /// Returns a sentence without a full stop that compares the prefix's usage with the limit it has reached, or else
+    /// with its first limit. For the quota guard, it says that the prefix dominates a nearly full database.
     #[must_use]
     pub fn problem(&self) -> String {
         let prefix = &self.prefix;
@@ -158,7 +160,7 @@ impl Limited {
         )
     }
 
-    /// Returns the error of a write that it refuses.
+    /// Returns the error text for a write that this limit refuses: the problem, followed by a remedy.
     #[must_use]
     pub fn refusal(&self) -> String {
         let remedy = match self.reached {

@@ -47,7 +47,7 @@ impl Insight {
         }
     }
 
-    /// Returns the records that a member asks for.
+    /// Returns the statistics that `request` asks for. The other fields of the result stay empty.
     #[must_use]
     pub fn records(&self, request: &RecordsRequest) -> Records {
         let mut records = Records::default();

@@ -137,7 +137,7 @@ pub fn prefix_request(prefix: &[u8]) -> pb::RangeRequest {
     }
 }
 
-/// Returns the sizes below a prefix.
+/// Returns the sizes below a prefix: from Quorate's own service, or by scanning the keys if the cluster lacks it.
 ///
 /// # Errors
 /// Those of the calls.
@@ -151,7 +151,8 @@ pub async fn space(source: &impl Source, prefix: &[u8]) -> Result<Space, Failure
     }
 }
 
-/// Reads all keys with a prefix in pages, with pauses. It goes on at a newer revision after a compaction.
+/// Computes the sizes below a prefix with etcd's API alone, by reading all its keys in pages, with pauses. If the
+/// revision of the scan is compacted meanwhile, it continues at the current one. The result has no history or growth.
 ///
 /// # Errors
 /// Those of the calls.
@@ -209,7 +210,8 @@ pub async fn scan_space(source: &impl Source, prefix: &[u8]) -> Result<Space, Fa
     })
 }
 
-/// Returns versions of a key.
+/// Returns versions of a key, the newest first: from Quorate's own service, or from range requests if the cluster lacks
+/// it.
 ///
 /// # Errors
 /// Those of the calls.

@@ -14,7 +14,8 @@ impl<T: Default, const LEN_MS: u64, const COUNT: u64> Ring<T, LEN_MS, COUNT> {
         (now_ms / LEN_MS).saturating_sub(COUNT - 1) * LEN_MS
     }
 
-    /// Returns the window of a time, and drops the outdated ones.
+    /// Returns the window for `now_ms`, which is created if needed, and drops the outdated ones. If another thread has
+    /// already begun the next window, returns that one.
     pub(crate) fn at(&mut self, now_ms: u64) -> &mut T {
         let start_ms = now_ms - now_ms % LEN_MS;
         if self.newest_start_ms() != Some(start_ms) {

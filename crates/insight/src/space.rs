@@ -137,7 +137,11 @@ impl TreeBuilder {
         }
     }
 
-    /// Adds a key with the root's prefix. Keys must come in ascending order.
+    /// Adds the sizes of a key to all its prefixes, and keeps the key itself if it is among the largest nodes. The key
+    /// must have the root's prefix, and keys must come in ascending order.
+    ///
+    /// A prefix is *open* while further keys may have it. Only the longest open prefix is updated here; `close` passes
+    /// its sum upward.
     pub fn add(&mut self, key: &[u8], sizes: Sizes) {
         let (root_len, _) = self.open[0];
         let start = &key[..key.len().min(root_len + PREFIX_BYTES_MAX)];
@@ -152,6 +156,7 @@ impl TreeBuilder {
                 self.open.push((at + 1, Sizes::default()));
             }
         }
+        // `last` must contain the longest open prefix.
         if self.open_len() > shared_len {
             self.last.clear();
             self.last.extend_from_slice(start);
@@ -165,7 +170,7 @@ impl TreeBuilder {
         }
     }
 
-    /// Returns the root.
+    /// Closes all open prefixes, and returns the tree of the largest nodes.
     #[must_use]
     pub fn finish(mut self) -> Node {
         while self.open.len() > 1 {
@@ -229,8 +234,8 @@ fn nest(node: Named, following: &mut std::iter::Peekable<impl Iterator<Item = Na
 }
 
 impl Node {
-    /// Returns rows without parts that add up to this node, the largest first. A prefix is split as long as that tells something:
-    /// one with many similar parts is not.
+    /// Flattens the tree into rows that do not overlap and add up to this node, the largest first. A prefix is split
+    /// into its parts if some of them stand out; one with many similar parts stays a single row.
     #[must_use]
     pub fn rows(&self) -> Vec<Node> {
         let mut rows = Vec::new();
@@ -253,6 +258,7 @@ impl Node {
             }
         }
         if remainder != Sizes::default() {
+            // If no part got a row, this row stands for the whole node.
             let kind = if remainder == self.sizes {
                 self.kind
             } else {
@@ -269,7 +275,8 @@ impl Node {
         };
         let bytes = self.sizes.bytes();
         let largest_bytes = largest.sizes.bytes();
-        // One row with 90 % of the total explains nothing, so a nested prefix with 2 % of it is reason enough.
+        // A single row with 90 % of the total is not informative, so it is split even if its largest nested prefix has
+        // only 2 % of it.
         let is_nearly_all = bytes * 10 >= total_bytes * 9;
         if is_nearly_all && largest.kind == Kind::Prefix && largest_bytes * 50 >= bytes {
             return true;

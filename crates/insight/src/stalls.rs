@@ -67,8 +67,9 @@ impl Stalls {
         keep(&mut steps.applies, begun, took);
     }
 
-    /// Returns the parts of the time between a write's submission and its result that were spent on this member's log and on
-    /// applying entries. A write waits for at most two syncs: one that is under way, and its own.
+    /// Returns how much of a write's time, `from` its submission `to` its result, was spent on syncing this member's
+    /// WAL, and how much on applying entries. Only the two longest syncs count, since a write waits for at most two:
+    /// one under way, and its own.
     pub fn split(&self, from: Instant, to: Instant) -> (Duration, Duration) {
         let steps = self.steps.lock();
         // A step is the pair of its beginning and its end. One that is still under way ends at `to`.

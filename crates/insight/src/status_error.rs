@@ -42,7 +42,8 @@ impl StatusError {
     #[must_use]
     pub fn of(text: &str) -> Self {
         let kinds = [
-            // The paths in these entries may contain any of the other words.
+            // The first match counts. These two come first, because their paths and causes may contain any of the other
+            // words.
             (LOST_FILES, Self::LostFiles),
             (BACKUP_CAUSE, Self::Backup),
             ("no leader", Self::NoLeader),

@@ -113,7 +113,8 @@ pub fn common_prefix<'a>(key: &'a [u8], end: &[u8]) -> &'a [u8] {
         _ => {}
     }
     let shared_len = key.iter().zip(end).take_while(|(a, b)| a == b).count();
-    // The end is excluded, so one more byte is common if `end` is just the end of that longer prefix: `ab .. ac` has `ab`.
+    // `end` is excluded from the range. If it is the prefix end of `key` cut one byte later, all keys share that byte
+    // too: every key in `ab .. ac` begins with `ab`.
     match key.get(..=shared_len) {
         Some(longer) if prefix_end(longer) == end => longer,
         _ => &key[..shared_len],
@@ -139,8 +140,8 @@ fn is_prefix(key: &[u8], end: &[u8]) -> bool {
         || common_prefix(key, end) == key && prefix_end(key) == end
 }
 
-/// Returns the beginning of the command `rollback` for a prefix. It has no character that JSON escapes, or that a terminal or a
-/// shell would change.
+/// Returns the `rollback` command for a prefix, without its target. The prefix is given in hexadecimal if it has any
+/// character that JSON would escape or that a terminal or a shell would change, or if it looks like a flag.
 #[must_use]
 pub fn rollback_command(prefix: &[u8]) -> String {
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/_.:,+-=@".contains(byte);

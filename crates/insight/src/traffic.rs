@@ -288,7 +288,9 @@ impl TrafficLog {
         }
     }
 
-    /// Adds a call that stands for `weight` of them, with the shares of its ranges.
+    /// Records a sampled call that stands for `weight` calls. `counts` is its whole traffic, which goes to the totals
+    /// and to its client. `shares` divides that among its key ranges, and goes to the keys, the prefixes and the heat
+    /// map.
     pub fn record(
         &mut self,
         now_ms: u64,
@@ -307,6 +309,7 @@ impl TrafficLog {
         let period = self.day.at(now_ms);
         let is_new_period = period.items.is_empty();
         period.add(&client, counts, weight);
+        // Once a period is over, only its heaviest clients are kept.
         if is_new_period && let Some(previous) = self.day.last_closed() {
             previous.prune(PERIOD_CLIENTS);
         }
@@ -326,7 +329,7 @@ impl TrafficLog {
         self.lagging.insert(thread, watchers);
     }
 
-    /// Returns the traffic of the last 10 to 15 seconds.
+    /// Returns the traffic per second over the last 10 to 15 seconds, or since the member's start if that is shorter.
     #[must_use]
     pub fn report(&self, now_ms: u64) -> Traffic {
         let since_ms = Windows::oldest_ms(now_ms).max(self.started_ms.min(now_ms));

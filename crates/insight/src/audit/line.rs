@@ -96,7 +96,8 @@ pub fn last_revision(lines: &str) -> Option<i64> {
 }
 
 impl Line<'_> {
-    /// Returns the line with its texts cut, and with the keys that fit. Only the first key is cut.
+    /// Returns the line for serialization, with its texts truncated to `sizes`. Keys that do not fit are left out and
+    /// counted in `more_keys`, except that the first key is always kept, and truncated if needed.
     pub(super) fn within(&self, sizes: &Sizes) -> impl Serialize {
         let mut keys = Vec::new();
         let mut keys_bytes = 0;

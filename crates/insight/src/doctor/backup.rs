@@ -6,7 +6,9 @@ const LAG_S_MAX: f64 = 60.0;
 const REMEDY: &str = "check the members' logs for backup errors";
 
 impl Report {
-    /// Reports the state of the continuous backup, by the member that reports the least lag and the newest entry.
+    /// Reports the state of the continuous backup: a warning if it is broken or lags, and otherwise a note. The
+    /// smallest lag and entry age of all members count. Also checks for other timelines in the archive, and notes the
+    /// last restore rehearsal.
     pub(super) fn check_backup(&mut self, members: &[Examined], now_s: f64) {
         let all_metrics = || {
             members
@@ -17,6 +19,7 @@ impl Report {
             let values = all_metrics().filter_map(|metrics| metrics.value(name));
             values.reduce(f64::min)
         };
+        // A member has found a required object missing or unusable, and reports no restorable revision.
         let is_broken = all_metrics().any(|metrics| {
             metrics.value("quorate_backup_breaks_total") > Some(0.0)
                 && metrics.value("quorate_backup_revision") == Some(0.0)

@@ -60,7 +60,7 @@ impl Examined {
         }
     }
 
-    /// Returns a member with what it has told through another one.
+    /// Returns the state of `member` from the `activity` that another member has relayed from it.
     #[must_use]
     pub fn through_peer(member: pb::Member, activity: &MemberActivity) -> Self {
         if let Some(error) = &activity.error {

@@ -13,7 +13,8 @@ struct Ignored<'a> {
 }
 
 impl Report {
-    /// Reports the peers that members ignore because they belong to another cluster or have another lineage.
+    /// Reports the peers that members ignore because they belong to another cluster or have another lineage, which
+    /// means that their data comes from a different history, such as another restore.
     pub(super) fn check_foreign_peers(&mut self, members: &[Examined]) {
         let mut peers = BTreeMap::<u64, Ignored<'_>>::new();
         for examined in members {
@@ -57,7 +58,8 @@ impl Report {
         }
     }
 
-    /// Reports a peer with another lineage: as critical while it runs, and only as a note if it has stopped and is no member.
+    /// Reports an ignored peer with another lineage: as critical while it runs, as a warning if it is a stopped member
+    /// of the cluster, and otherwise as a note. Also records its ID, so that it is not reported again as unreachable.
     fn add_ignored(&mut self, id: u64, peer: &Ignored<'_>, members: &[Examined]) {
         self.foreign_peers.insert(id);
         let listed = members.iter().find(|m| m.member.id == id);

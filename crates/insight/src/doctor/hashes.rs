@@ -22,7 +22,9 @@ impl Report {
         }
     }
 
-    /// Compares the hashes of all members at a revision.
+    /// Compares the members' `HashKV` responses for `revision`. Different hashes are a critical finding. A member
+    /// without a valid response gets a warning, and so do different compact revisions, which make the hashes
+    /// incomparable.
     pub fn check_hashes(
         &mut self,
         revision: i64,

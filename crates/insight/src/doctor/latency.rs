@@ -24,6 +24,7 @@ const SLOW_MIN: f64 = 5.0;
 const WATCH_LAG_S_MIN: f64 = 10.0;
 
 impl Report {
+    /// Warns if a watcher of the member has been behind for `WATCH_LAG_S_MIN` or longer.
     pub(super) fn check_watchers(&mut self, examined: &Examined, metrics: &Metrics) {
         let lag_s = metrics.value("quorate_watch_lag_seconds");
         if let Some(lag_s) = lag_s.filter(|lag_s| *lag_s >= WATCH_LAG_S_MIN) {

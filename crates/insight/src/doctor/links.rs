@@ -15,7 +15,7 @@ impl Report {
         examined: &Examined,
         members: &[Examined],
     ) -> bool {
-        // Its reads depend on its source.
+        // A shadow's linearizable reads depend on its source cluster, not on a link to a leader.
         if examined.shadow_state().is_some() {
             return true;
         }
@@ -57,12 +57,14 @@ impl Report {
                 missed.member.id,
             );
             self.add("link", Some(missed), problem, &remedy);
+            // The member still counts as healthy if it has served a read and it is the leader that cannot be dialed.
             return examined.was_read && missed.member.id == leader_id;
         }
         !examined.fails_reads && outages.is_empty()
     }
 
-    /// Finds followers that both hear the leader, and not each other. Neither could replace it.
+    /// Warns of each pair of followers that are not connected to each other. If both are voters, that lowers the
+    /// failure tolerance, since they could not vote for each other after the leader fails.
     pub(super) fn check_links_of_followers(&mut self, members: &[Examined]) {
         let is_follower = |examined: &&Examined| match &examined.status {
             Ok(status) => status.leader != 0 && status.leader != examined.member.id,

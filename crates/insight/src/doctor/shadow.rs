@@ -1,4 +1,4 @@
-//! The doctor's check of a shadow.
+//! The doctor's check of a shadow, which is a member that keeps a read-only live copy of another cluster, its source.
 use super::{Examined, Report, age};
 use crate::Metrics;
 

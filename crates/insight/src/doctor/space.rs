@@ -19,6 +19,8 @@ impl Report {
         let data_free = of_dir("quorate_disk_free_bytes", "data").unwrap_or(u64::MAX);
         let wal_free = of_dir("quorate_disk_free_bytes", "wal").unwrap_or(u64::MAX);
         let only_free = |free| format!("only {} of disk space is free", humanized(free));
+        // If the WAL's disk is low and has less than half the free space of the data's disk, the general warning is
+        // more urgent.
         let is_wal_worse = wal_free < FREE_BYTES_MIN.min(data_free / 2);
         // Members of earlier releases do not report these two sizes, and only get the general warning below.
         if let Some(file_size) = metrics.value("quorate_backend_file_bytes").map(bytes)
@@ -38,6 +40,7 @@ impl Report {
                 humanized(in_use)
             );
             let volume_used = volume_size.saturating_sub(data_free);
+            // The advice depends on what fills the volume: other files, free space within the database file, or data.
             let remedy = if file_size < volume_used / 2 {
                 "free up disk space, or enlarge the volume"
             } else if file_size / 2 > in_use {

@@ -20,12 +20,13 @@ impl Report {
         };
         for error in &status.errors {
             let kind = StatusError::of(error);
-            // The verdict reports these for all members at once.
+            // These errors get their own critical findings elsewhere.
             if kind.is_alarm() || matches!(kind, StatusError::NoLeader | StatusError::LostFiles) {
                 continue;
             }
             let problem = error.trim_start_matches("warning: ").trim_end().to_owned();
             if kind == StatusError::Quota {
+                // All members have the same data, so the warning is reported once, for the cluster.
                 if !self.findings.iter().any(|known| known.problem == problem) {
                     let remedy = "find the prefixes that use the most space";
                     self.add("status", None, problem, remedy).run("du");
@@ -63,6 +64,7 @@ impl Report {
         let who = Some(examined);
         let has_quorum = self.has_quorum == Some(true);
         let member = &examined.member;
+        // A peer with a different lineage already has a finding that explains its silence.
         if self.foreign_peers.contains(&member.id) {
             return false;
         }
@@ -74,6 +76,7 @@ impl Report {
             self.notes.push(note);
             return has_quorum;
         }
+        // A member publishes its client URLs when it first starts.
         if member.client_ur_ls.is_empty() && !member.peer_ur_ls.is_empty() {
             let remedy = match has_quorum {
                 true => format!(
@@ -90,7 +93,7 @@ impl Report {
             );
             return false;
         }
-        // Only a cluster that works without it shows that the fault is with this member.
+        // Replacement is suggested only if a quorum works without this member, which shows that the fault lies with it.
         let replacement = self.replacement(examined);
         let remedy = if replacement.is_empty() {
             "check that it is running and reachable from this machine".to_owned()

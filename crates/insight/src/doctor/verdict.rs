@@ -1,4 +1,4 @@
-//! The checks of what clients feel, and the one sentence that sums a report up.
+//! The checks of problems that affect clients, and the one sentence that summarizes a report.
 
 use serde::Serialize;
 
@@ -31,7 +31,8 @@ pub struct Verdict {
 }
 
 impl Report {
-    /// Returns the first critical finding, or says that clients are served.
+    /// Returns the summary of the report: the first critical finding, or else that the cluster serves requests. For a
+    /// shadow, its description takes the place of that sentence.
     #[must_use]
     pub fn verdict(&self) -> Verdict {
         let mut findings = self.findings.iter();
@@ -60,7 +61,8 @@ impl Report {
         }
     }
 
-    /// Adds a finding for each member whose open files have lost their paths. It comes first, because a restart would lose them.
+    /// Adds a critical finding for each member whose open files were deleted or moved. This check comes before the
+    /// other outages, because restarting such a member would lose its data.
     fn check_files(&mut self, members: &[Examined]) {
         for examined in members {
             let mut errors = examined.status.iter().flat_map(|status| &status.errors);
@@ -68,7 +70,7 @@ impl Report {
             else {
                 continue;
             };
-            // The verdict shows a problem without its member.
+            // The text names the member, because the verdict shows only the text of a finding.
             let problem = format!("{}: {error}", examined.label());
             let remedy = "put the files back; otherwise do not stop the member before you have saved its data (see \"The files of a \
                 running member are gone\" in the manual)";
@@ -78,7 +80,8 @@ impl Report {
         }
     }
 
-    /// Finds out whether the cluster has a quorum, and adds the critical findings, the gravest first.
+    /// Sets `has_quorum`, and adds the critical findings, the most severe first: lost files, no quorum, alarms, and
+    /// single members without a leader.
     pub(super) fn check_service(&mut self, members: &[Examined], now_s: f64) {
         self.check_files(members);
         self.has_quorum = has_quorum(members);

@@ -1,4 +1,5 @@
-//! Longest turns of the loops that serve all clients. During a turn, a loop takes no new input.
+//! Longest turns of the loops that serve all clients. A turn is one iteration, during which the loop takes no new
+//! input.
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -26,7 +27,8 @@ struct Recorded {
 }
 
 impl Turns {
-    /// Records a turn. Returns true if it must be logged.
+    /// Records a turn that ended at `ended`. Returns true if the caller should log it: it exceeds `LONG_TURN`, and
+    /// either no turn was logged in the last `LOG_INTERVAL`, or it took at least twice as long as that one.
     pub fn record(&self, ended: Instant, took: Duration) -> bool {
         if took < STALL_MIN {
             return false;

@@ -65,7 +65,8 @@ impl Sampler {
         }
     }
 
-    /// Returns the number of calls for which this one stands, or `None` if it is not recorded.
+    /// Counts a call and decides whether it is sampled. Returns the number of calls for which it then stands, or `None`
+    /// if it is skipped.
     pub fn weigh(&mut self, now: Instant) -> Option<u32> {
         self.calls += 1;
         let elapsed = now.saturating_duration_since(self.since);
@@ -85,7 +86,8 @@ impl Sampler {
             .then_some(self.weight)
     }
 
-    /// Keeps the largest shares of a call, and a random sample of the others that stands for all of them.
+    /// Limits the number of a call's ranges that are recorded: keeps the largest `shares` unchanged, and a scaled
+    /// random sample of the others. After `RANGES_PER_SECOND` ranges in one second, keeps only one of each.
     pub fn thin_out<'a>(&mut self, unix_ms: u64, mut shares: Vec<Share<'a>>) -> Vec<Share<'a>> {
         let (second, kept_in_second) = &mut self.ranges;
         if *second != unix_ms / 1_000 {

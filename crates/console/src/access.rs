@@ -52,7 +52,8 @@ impl Access {
         path.starts_with(PATH) || path == PATH.trim_end_matches('/')
     }
 
-    /// Checks a request, and responds to any other than a call of the API.
+    /// Classifies a request by its head. A valid API call is returned by name, for the caller to run. Any other request
+    /// gets its response here: a static file, a redirect to `/console/`, or a refusal.
     #[must_use]
     pub fn route<'a>(&self, head: &'a Parts, is_tls: bool) -> Route<'a> {
         let field = |name: &str| {
@@ -64,6 +65,7 @@ impl Access {
             .or(head.uri.authority().map(|a| a.as_str()))
             .unwrap_or("");
         let refusal = |status, text| Route::Done(error_response(status, text));
+        // This prevents DNS rebinding. With TLS, the browser checks the host name against the certificate.
         if !is_tls && !self.allows(authority) {
             return refusal(
                 StatusCode::MISDIRECTED_REQUEST,
@@ -86,12 +88,14 @@ impl Access {
                 _ => refusal(StatusCode::NOT_FOUND, "not found"),
             };
         };
-        // Source: Go 1.26 net/http/csrf.go. A browser sends a client certificate by itself, so a token alone would not do.
+        // Cross-origin calls are refused (CSRF). Requiring a token would not be enough, because a browser sends a
+        // client certificate automatically. Source: Go 1.26 net/http/csrf.go.
         let is_same_origin = match (field("sec-fetch-site"), field(ORIGIN.as_str())) {
             (Some(site), _) => matches!(site, "same-origin" | "none"),
             (None, Some(origin)) => origin
                 .split_once("://")
                 .is_some_and(|(_, host)| host == authority),
+            // A request with neither header is taken to be same-origin, or not from a browser.
             (None, None) => true,
         };
         if !is_same_origin {

@@ -166,7 +166,8 @@ impl Changes {
     /// Most changes in a response.
     pub const COUNT_MAX: usize = 200;
 
-    /// Leaves out the oldest changes if there are too many, or their keys are too long.
+    /// Drops the oldest changes until at most `COUNT_MAX` remain and their keys fit into `LIST_BYTES_MAX`. Sets
+    /// `has_gap` if it drops any.
     pub fn trim(&mut self) {
         let mut bytes = 0;
         let mut kept = 0;
@@ -215,7 +216,7 @@ struct Fields {
     shows_secrets: bool,
 }
 
-/// Responds to the call with this name.
+/// Runs the API call `name` with the JSON fields in `body`, and returns its result or its error as an HTTP response.
 pub async fn respond(
     cluster: &impl Cluster,
     session: &Session,
@@ -278,7 +279,7 @@ async fn call(
         "login" if session.has_login => {
             json!({"token": log_in(cluster, fields.name, fields.password).await?})
         }
-        // Anybody may ask, so it tells only what `/health` and `/metrics` tell too.
+        // This call needs no login, so it reveals only what `/health` and `/metrics` do.
         "verdict" => {
             let report = cluster.glance().await;
             let verdict = report.verdict();

@@ -10,7 +10,8 @@ const QUOTED_CHARS: usize = 24;
 /// A line of a difference: `+`, `-`, a blank for an unchanged line, or `@` for a remark; and its text.
 pub type DiffLine = (char, String);
 
-/// Returns the changed lines of two texts, with [`CONTEXT_LINES`] around each change.
+/// Returns the changed lines of two texts, with [`CONTEXT_LINES`] around each change. A remark gives the line number
+/// after skipped lines, and quotes the place of a change within a single long line.
 pub(crate) fn diff(old: &str, new: &str) -> Vec<DiffLine> {
     let old = Vec::from_iter(old.split('\n'));
     let new = Vec::from_iter(new.split('\n'));

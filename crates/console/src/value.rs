@@ -86,7 +86,10 @@ pub struct Value {
 }
 
 impl Value {
-    /// Decodes the value of a key, which was written at `revision` unless that is 0.
+    /// Formats a stored value for display, within `limits`: as a Kubernetes object, indented JSON, text, or else a
+    /// hexadecimal dump.
+    ///
+    /// `key` helps to recognize a Secret. `revision` is shown as an object's `resourceVersion`, unless it is 0.
     #[must_use]
     pub fn new(key: &[u8], value: &[u8], revision: i64, extras: Extras, limits: &Limits) -> Self {
         let view = View {
@@ -107,7 +110,8 @@ impl Value {
                 && serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok()
         };
         let (format, source) = match (&decoded, str::from_utf8(value).ok().filter(is_text)) {
-            // This is other JSON, in which a Secret was hidden.
+            // An empty kind marks JSON that is no Kubernetes object, but contained a Secret. `yaml` is then JSON with
+            // that part hidden.
             (Some(json), _) if json.kind.is_empty() => (Format::Json, &*json.yaml),
             (Some(object), _) => (Format::Kubernetes, &*object.yaml),
             (None, Some(text)) if is_json(text) => (Format::Json, text),
@@ -165,7 +169,8 @@ impl Output<'_> {
     }
 }
 
-/// Indents valid JSON. The order of its fields and the digits of its numbers stay. Returns `None` if the output is full.
+/// Appends valid JSON to `out` with indentation. It works on the text, so that the order of fields and the digits of
+/// numbers are preserved. Returns `None` if the output is full.
 fn indent(json: &str, out: &mut Output) -> Option<()> {
     let mut depth = 0_usize;
     let mut in_string = false;
@@ -184,6 +189,7 @@ fn indent(json: &str, out: &mut Output) -> Option<()> {
         if c.is_ascii_whitespace() {
             continue;
         }
+        // The depth grows at the first character after a bracket, so that an empty pair can be recognized.
         let follows_opening = out.text.ends_with(['{', '[']);
         let is_closing = matches!(c, '}' | ']');
         if follows_opening {
@@ -273,7 +279,8 @@ pub struct Shown {
 }
 
 impl Shown {
-    /// Lists a version without its value.
+    /// Returns the description of a version without its value and diff. A put counts as omitted until `describe` fills
+    /// them in.
     fn listed(version: &Version) -> Self {
         Self {
             revision: version.revision,
@@ -303,8 +310,11 @@ impl Shown {
     }
 }
 
-/// Describes versions, the newest first. If there are older ones, the last one is only compared with, so `history` should have one
-/// more than is wanted.
+/// Formats the versions in `history`, the newest first, each with its value and its diff from the previous version.
+///
+/// If `history.has_more`, its oldest version only serves as the base of a diff and is not returned, so `history` should
+/// have one more than is wanted. Once `limits` are used up or the server has omitted a value, the remaining versions
+/// are listed without values.
 #[must_use]
 pub fn describe(
     key: &[u8],

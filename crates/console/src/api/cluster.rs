@@ -116,7 +116,8 @@ fn member(examined: &Examined, committed: u64) -> Json {
     })
 }
 
-/// Returns the number of calls that read a range. The store's own counter also has each compare, on each member.
+/// Returns the number of `Range` calls that a member has received. The store's own range counter is not used, because
+/// it also counts each comparison of a transaction, on every member.
 fn range_calls(metrics: &Metrics) -> f64 {
     let calls = metrics.series("grpc_server_started_total");
     let ranges = calls.filter(|(labels, _)| labels.iter().any(|label| label.starts_with("Range")));
@@ -131,7 +132,8 @@ pub(super) async fn day(cluster: &impl Cluster) -> Result<Json, Failure> {
     Ok(json!({"events": events.events, "members": day.members, "missing": events.missing}))
 }
 
-/// Returns the heat map: the heaviest prefixes in their order, with null for all others, and the sums of each column that has any.
+/// Returns the heat map of all members. Its rows are `prefixes`: the heaviest ones in key order, then null for all
+/// others. Each of `columns` is a time slot with traffic, and has one sum for each row.
 pub(super) async fn heat(cluster: &impl Cluster, span: Span) -> Result<Json, Failure> {
     let add = |all: &mut Vec<_>, member: MemberActivity| all.extend(member.heat);
     let gathered = query::gather(cluster, ActivityRequest::Heat(span), add).await?;

@@ -19,7 +19,8 @@ const SEARCH_STEPS: usize = 20;
 /// Result of [`after`] and of `prefix_end` if no key can follow.
 const NO_NEXT_KEY: [u8; 1] = [0];
 
-/// Reads the names of the keys with a prefix from `from` on.
+/// Reads at most `limit` keys with `prefix`, without their values, starting at the key `from`. The host may lower the
+/// limit to save memory.
 async fn names(
     cluster: &impl Cluster,
     prefix: &[u8],
@@ -81,6 +82,7 @@ pub(super) async fn level(
         // First key that the entries so far do not cover.
         let mut uncovered = Vec::new();
         for kv in &page.kvs {
+            // Keys in a folder that is already listed are skipped.
             if kv.key < uncovered || uncovered == NO_NEXT_KEY {
                 continue;
             }
@@ -100,6 +102,7 @@ pub(super) async fn level(
                 uncovered = after(&kv.key);
             }
         }
+        // The next step starts after all that is covered, unless that is past the end of the prefix.
         let is_key = !uncovered.is_empty() && uncovered != NO_NEXT_KEY;
         if page.more && is_key && uncovered.starts_with(prefix) {
             next = Some(uncovered);
@@ -109,7 +112,9 @@ pub(super) async fn level(
     Ok(json!({"entries": entries, "keys": keys, "next": next.as_deref().map(escape)}))
 }
 
-/// Looks through a limited number of keys for those that contain a text, in any case.
+/// Returns the keys with `prefix` that contain `text`, ignoring case, starting at the key `from`. One call searches a
+/// limited number of keys and returns a limited number of matches; `next` in the result is where the next call
+/// continues.
 pub(super) async fn search(
     cluster: &impl Cluster,
     prefix: &[u8],
@@ -146,7 +151,8 @@ pub(super) async fn search(
     Ok(json!({"keys": matches, "searched": searched, "next": next.as_deref().map(escape)}))
 }
 
-/// Returns a page of the deleted keys with a prefix.
+/// Returns a page of the deleted keys with a prefix, starting at the key `from`, and the key at which the next page
+/// starts.
 pub(super) async fn deleted(
     cluster: &impl Cluster,
     prefix: Vec<u8>,
@@ -161,12 +167,14 @@ pub(super) async fn deleted(
     let next = match &response.next[..] {
         [] => None,
         next if next.len() <= KEY_BYTES_MAX => Some(escape(next)),
+        // A request cannot carry such a long key, so the next page starts after all keys that begin like it.
         next => Some(escape(&after(next))),
     };
     Ok(json!({"keys": Vec::from_iter(keys), "next": next}))
 }
 
-/// Returns the revision from which the changes of a prefix are followed.
+/// Returns an empty list of changes with the current revision, after which the page then polls for changes of the
+/// prefix.
 pub(super) async fn begin_changes(
     cluster: &impl Cluster,
     prefix: &[u8],
@@ -182,7 +190,8 @@ pub(super) async fn begin_changes(
     })
 }
 
-/// Puts a value or deletes the key, if it was last changed at `revision`; 0 stands for a key that does not exist. A lease stays.
+/// Puts `value`, or deletes the key if that is `None`, provided that the key's mod revision is still `revision`. 0
+/// stands for a key that does not exist. An existing key keeps its lease. Fails with `ABORTED` if the key has changed.
 pub(super) async fn edit(
     cluster: &impl Cluster,
     key: Vec<u8>,

@@ -11,7 +11,8 @@ use crate::value::{Extras, Format, Limits, Value, describe};
 /// Number of versions in a page.
 const VERSIONS_MAX: usize = 20;
 
-/// Returns up to `count` versions below the revision `before`.
+/// Returns up to `count` versions of `key` below the revision `before`, formatted for display. If the newest of them
+/// can be edited as text, the result also has its stored text.
 pub(super) async fn history(
     cluster: &impl Cluster,
     key: &[u8],
@@ -22,7 +23,7 @@ pub(super) async fn history(
     let request = HistoryRequest {
         key: escape(key),
         before,
-        // The oldest version is only read for the diff of the next one.
+        // One more version is read, so that the oldest one shown can be compared with its predecessor.
         limit: count.unwrap_or(VERSIONS_MAX).clamp(1, VERSIONS_MAX) + 1,
         is_brief: true,
     };
@@ -48,7 +49,7 @@ pub(super) async fn history(
     cluster.offload(show).await
 }
 
-/// Returns the value that the key has got at a revision.
+/// Returns the value that was put at exactly `revision`. Fails if the key has no such version, or it is a deletion.
 pub(super) async fn value(
     cluster: &impl Cluster,
     key: &[u8],
@@ -69,7 +70,8 @@ pub(super) async fn value(
     }
 }
 
-/// Compares the version at `before` with that at another revision, or with a draft if that revision is 0.
+/// Returns the diff from the key's version at revision `before` to its version at `revision`, or to the text `draft` if
+/// `revision` is 0.
 pub(super) async fn compare(
     cluster: &impl Cluster,
     key: &[u8],

@@ -3,7 +3,8 @@
 use crate::node::Node;
 use crate::object::View;
 
-/// Adds and removes the fields that the view asks for. Returns the manager that has changed the object last.
+/// Edits the metadata of `object` as `view` says: sets `resourceVersion`, and removes `managedFields` unless they are
+/// shown. Returns the manager of the newest entry of `managedFields`, if there is one.
 pub(crate) fn complete(object: &mut Node, view: View) -> Option<String> {
     let Node::Map(entries) = object else {
         return None;
@@ -12,7 +13,7 @@ pub(crate) fn complete(object: &mut Node, view: View) -> Option<String> {
         return None;
     };
     if let Some(revision) = view.revision {
-        // The fields are sorted by key.
+        // The new field is inserted at its place in the sorted fields.
         fields.retain(|(key, _)| key != "resourceVersion");
         let at = fields.partition_point(|(key, _)| **key < *"resourceVersion");
         let text = Node::Text(revision.to_string().into());

@@ -46,7 +46,7 @@ impl<'a> Node<'a> {
 
     /// Returns a map that is sorted by key. Of equal keys, the last one stays.
     pub(crate) fn map(mut entries: Vec<Entry<'a>>) -> Self {
-        // The sort is stable, and `dedup_by` keeps the first of equal keys.
+        // The entries are reversed first, because the sort is stable and `dedup_by` keeps the first of equal keys.
         entries.reverse();
         entries.sort_by(|(a, _), (b, _)| a.cmp(b));
         entries.dedup_by(|(a, _), (b, _)| a == b);

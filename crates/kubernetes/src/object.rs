@@ -52,7 +52,7 @@ pub fn decode(value: &[u8], secrets: Secrets) -> Option<Decoded> {
     decode_within(value, secrets, usize::MAX)
 }
 
-/// Does the same with a tree of at most `nodes_max` fields and items.
+/// Works like `decode`, but decodes at most `nodes_max` fields and items.
 pub fn decode_within(value: &[u8], secrets: Secrets, nodes_max: usize) -> Option<Decoded> {
     let view = View {
         secrets,
@@ -63,7 +63,7 @@ pub fn decode_within(value: &[u8], secrets: Secrets, nodes_max: usize) -> Option
     decode_as(value, view)
 }
 
-/// Does the same in any view.
+/// Works like `decode`, with all options of `view`. A compressed value is decompressed first.
 pub fn decode_as(value: &[u8], view: View) -> Option<Decoded> {
     let Some(frame) = value.strip_prefix(compressed::MAGIC) else {
         return decode_plain(value, view);
@@ -72,9 +72,10 @@ pub fn decode_as(value: &[u8], view: View) -> Option<Decoded> {
     Some(decoded.unwrap_or_else(|| malformed(value, view)))
 }
 
-/// Does the same for the value of a key. Under the key of a Secret, a value of an unknown format is hidden too.
+/// Works like `decode_as` for the value of `key`. If the key is that of a Secret, a value of an unknown format is
+/// hidden too.
 pub fn decode_at(key: &[u8], value: &[u8], view: View) -> Option<Decoded> {
-    // Other keys of Secrets end with `secrets/NAMESPACE/NAME`, because the API server's prefix is configurable.
+    // The API server's prefix is configurable, so any key that ends with `secrets/NAMESPACE/NAME` counts too.
     let is_secret_key = || {
         key.starts_with(b"/registry/secrets/")
             || key.rsplit(|byte| *byte == b'/').nth(2) == Some(b"secrets")
@@ -107,8 +108,11 @@ fn from_protobuf(envelope: &[u8], view: View, left: NodesLeft) -> Option<Decoded
     let body = bytes_field(envelope, 2)?;
 
     let known = schema::message(api_version, kind);
-    // The table has all kinds of the core group. Another one may be a Secret with a damaged name.
+    // The schema table has all kinds of the core group `v1`, so an unknown kind there may be a Secret whose kind is
+    // corrupted.
     let may_be_secret = kind == "Secret" || (api_version == "v1" && known.is_none());
+    // If the data is to be hidden, unknown fields stay bytes, which are hidden later, instead of being guessed as
+    // readable text.
     let unknown = match may_be_secret && view.secrets == Secrets::Hide {
         true => UnknownFields::Opaque,
         false => UnknownFields::Guessed,
@@ -142,6 +146,7 @@ fn from_json(value: &[u8], view: View, left: NodesLeft) -> Option<Decoded> {
     {
         return Some(render(&kind, object, kind == "Secret", view));
     }
+    // Other JSON is only handled here if a Secret within it must be hidden.
     if view.secrets == Secrets::Show {
         return None;
     }
@@ -189,7 +194,8 @@ fn name(bytes: &[u8]) -> Option<&str> {
     str::from_utf8(bytes).ok().filter(|_| is_name)
 }
 
-/// Describes `PROVIDER:VERSION:KEY:CIPHERTEXT`.
+/// Describes a value that Kubernetes has encrypted at rest, as a YAML comment. `rest` is the part after `k8s:enc:`,
+/// which has the form `PROVIDER:VERSION:KEY:CIPHERTEXT`.
 fn encrypted(rest: &[u8]) -> Decoded {
     let parts: Vec<_> = rest.splitn(4, |byte| *byte == b':').map(name).collect();
     let yaml = match parts[..] {
@@ -211,7 +217,8 @@ fn malformed(value: &[u8], view: View) -> Decoded {
     render("malformed", object, true, view)
 }
 
-/// Applies the view to a decoded object, and writes it as YAML.
+/// Applies `view` to a decoded object, and writes it as YAML. If Secrets are hidden, `is_secret` says whether the
+/// object is treated as one; otherwise only Secrets nested in it are hidden.
 fn render(kind: &str, mut object: Node, is_secret: bool, view: View) -> Decoded {
     let manager = metadata::complete(&mut object, view);
     let manager = manager.filter(|text| name(text.as_bytes()).is_some());

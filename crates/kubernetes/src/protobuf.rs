@@ -38,7 +38,11 @@ impl<'l> Decoder<'l> {
             .unwrap_or(Node::Bytes(bytes))
     }
 
-    /// Decodes a message into a map. Returns `None` if it is malformed, too deep, or has too many fields.
+    /// Decodes `bytes` into a map, with the field names of the schema `message`. Unknown fields are listed by number,
+    /// and zero values are mostly left out, as in Go's JSON. The schema may inline a field into this map, or let a
+    /// field replace the whole message.
+    ///
+    /// Returns `None` if the message is malformed, too deep, or has too many fields.
     fn message<'a>(mut self, message: &Message, bytes: &'a [u8]) -> Option<Node<'a>> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
@@ -75,7 +79,8 @@ impl<'l> Decoder<'l> {
         Some(replacement.unwrap_or_else(|| Node::map(entries)))
     }
 
-    /// Decodes all occurrences of one field.
+    /// Decodes `run`, all occurrences of one field, as a list, a map, or a single value, for which the last occurrence
+    /// counts. Returns `None` if a map entry is malformed.
     fn field<'a>(self, schema: &FieldSchema, run: &[Field<'a>]) -> Option<Node<'a>> {
         let values = run.iter().map(|field| field.value);
         Some(match schema.shape {
@@ -121,6 +126,7 @@ impl<'l> Decoder<'l> {
             (Type::String, Value::Bytes(bytes)) => str::from_utf8(bytes)
                 .ok()
                 .map(|text| Node::Text(text.into())),
+            // `None` selects the raw form below, which is the right one for bytes.
             (Type::Bytes, Value::Bytes(_)) => None,
             (Type::Json, Value::Bytes(bytes)) => Node::from_json(bytes, self.left),
             (Type::Time | Type::MicroTime, Value::Bytes(bytes)) => timestamp(of, bytes),
@@ -132,6 +138,7 @@ impl<'l> Decoder<'l> {
         node.unwrap_or_else(|| raw(value))
     }
 
+    /// Decodes all occurrences of a field that the schema lacks. Several occurrences become a list.
     fn unknown_field<'a>(self, run: &[Field<'a>]) -> Node<'a> {
         let node = |field: &Field<'a>| match (field.value, self.unknown) {
             (Value::Bytes(bytes), UnknownFields::Guessed) => self.guess(bytes),

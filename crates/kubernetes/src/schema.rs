@@ -28,7 +28,8 @@ pub(crate) struct FieldSchema {
 }
 
 impl FieldSchema {
-    /// Returns true if the field is shown with its zero value. Go's JSON never leaves out a struct.
+    /// Returns true if the field is shown even when it has its zero value: if the table marks it so, or if it is a
+    /// struct, which Go's JSON never leaves out.
     pub(crate) fn keeps_zero(&self) -> bool {
         // A message that one of its fields replaces is not written as an object.
         let is_struct =

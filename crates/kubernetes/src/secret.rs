@@ -15,13 +15,14 @@ const HARMLESS_ANNOTATIONS: &[&str] = &[
     "meta.helm.sh/",
 ];
 
-/// Hides all that may be secret in an object. Returns true if there was any.
+/// Hides everything in a Secret except the fields known to be harmless. The keys of its data stay visible. Returns true
+/// if anything is hidden.
 pub(crate) fn hide(object: &mut Node) -> bool {
     for_entries(object, |key, node| match key {
         "apiVersion" | "kind" | "type" | "immutable"
             if !matches!(node, Node::Map(_) | Node::List(_)) => {}
         "data" => for_entries(node, |_, value| match value {
-            // JSON has the data in base64.
+            // In JSON the data is in base64, so its decoded size is shown.
             Node::Text(text) => *value = Node::Hidden(text.trim_end_matches('=').len() * 3 / 4),
             _ => replace(value),
         }),
@@ -29,10 +30,12 @@ pub(crate) fn hide(object: &mut Node) -> bool {
         "metadata" => for_entries(node, hide_in_metadata),
         _ => replace(node),
     });
+    // This also checks the fields that were kept, and finds out whether anything is hidden.
     hide_damage(object)
 }
 
-/// Hides the Secrets that lie anywhere in another object, also as text. Returns true if there was any.
+/// Hides the Secrets that are nested anywhere in another object, including manifests embedded as text. Returns true if
+/// it found any.
 pub(crate) fn hide_nested(node: &mut Node) -> bool {
     let is_manifest = match node {
         Node::Text(text) => is_in_text(text.as_bytes()),
@@ -135,8 +138,11 @@ fn for_entries(node: &mut Node, visit: impl Fn(&str, &mut Node)) {
     }
 }
 
-/// Hides bytes, and text with control characters: a damaged length makes a harmless field swallow the next ones, with their
-/// tags. Returns true if the node has hidden parts.
+/// Hides raw bytes, and any text or map whose text or keys have control characters. Returns true if the node then has
+/// hidden parts, including those that were hidden before.
+///
+/// Control characters indicate corruption: a wrong Protobuf length makes a harmless field include the following fields
+/// with their tags, and those may be the secret data.
 fn hide_damage(node: &mut Node) -> bool {
     let is_damaged = |text: &str| text.contains(char::is_control);
     let mut has_hidden = false;

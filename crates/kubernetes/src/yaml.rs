@@ -25,7 +25,8 @@ fn is_block(node: &Node, indent: usize) -> bool {
     matches!(node, Node::Map(_) | Node::List(_)) && !node.is_zero() && indent <= INDENT_MAX
 }
 
-/// Writes a node and a line feed. Its first line continues the current one.
+/// Writes a node and a line feed, in block style if possible. Its first line continues the current one, and further
+/// lines are indented by `indent` columns.
 fn block(out: &mut String, node: &Node, indent: usize) {
     match node {
         Node::Map(entries) if is_block(node, indent) => {
@@ -166,7 +167,7 @@ const KEYWORDS: &[&str] = &[
     "", "-", "~", "=", "<<", "null", "true", "false", "yes", "no", "on", "off", "y", "n", ".inf", "+.inf", "-.inf", ".nan",
 ];
 
-/// Returns true if the text is a string without quotes too.
+/// Returns true if the text can be written without quotes and is still read as the same string.
 fn is_plain(text: &str) -> bool {
     let has_indicator = text.starts_with(|c| " ?:,[]{}#&*!|>'\"%@`".contains(c))
         || ["- ", "---", "..."]
@@ -194,7 +195,8 @@ fn may_be_number_or_time(text: &str) -> bool {
     text.chars().all(is_numeric) || base_prefixes.iter().any(|base| unsigned.starts_with(base))
 }
 
-/// Returns true if the text has several lines and fits a block scalar without an indentation indicator.
+/// Returns true if the text can be written as a block scalar: it has several lines, needs no escapes or indentation
+/// indicator, and indenting it by `indent` does not enlarge it too much.
 fn is_literal(text: &str, indent: usize) -> bool {
     let line_ends = text.matches('\n').count();
     line_ends > 0

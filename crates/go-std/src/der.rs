@@ -49,7 +49,8 @@ impl<'a> Reader<'a> {
         self.0.first() == Some(&tag)
     }
 
-    /// Reads an element, and returns its tag and its contents.
+    /// Reads an element, and returns its tag and its contents. Like Go, it rejects multi-byte tags and lengths of more
+    /// than four bytes.
     pub fn any(&mut self) -> Option<(u8, &'a [u8])> {
         let (&[tag, len_byte], rest) = self.0.split_first_chunk()?;
         let has_long_tag = tag & 0x1f == 0x1f;

@@ -42,6 +42,7 @@ pub fn parse_duration(text: &[u8]) -> Result<i64, String> {
             format!("time: unknown unit {unit} in duration {text}")
         })?;
         total += to_nanos(whole, fraction, unit).ok_or_else(invalid)?;
+        // The limit is the magnitude of the most negative duration. The exact range is checked below, with the sign.
         if total > 1 << 63 {
             return Err(invalid());
         }

@@ -32,7 +32,8 @@ pub fn local_zone() -> Option<TimeZone> {
         .or(is_unset.then_some(TimeZone::UTC))
 }
 
-/// Reads a time. `zone` counts if the text has no offset.
+/// Parses a time: a date with a time of day, a span such as `10m ago`, or `@SECONDS` since 1970. `zone` applies if a
+/// date has no offset.
 ///
 /// # Errors
 ///
@@ -94,6 +95,7 @@ impl<'a> Fields<'a> {
         if before_zone_name.is_some() && fields.offset.is_none() {
             return None;
         }
+        // A time of day is required.
         text.contains(':').then_some(fields)
     }
 
@@ -102,7 +104,7 @@ impl<'a> Fields<'a> {
         match word.chars().next()? {
             '0'..='9' => self.add_digits(word),
             '+' | '-' => {
-                // Go repeats the offset for a zone without a name.
+                // Go prints the offset twice for a zone without a name, so a repetition is accepted if it is equal.
                 let offset = DateTimeParser::new().parse_time_zone(word).ok()?;
                 let first_offset = self.offset.get_or_insert(offset.clone());
                 (*first_offset == offset).then_some(())
@@ -208,7 +210,8 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// Returns the one moment at which the clocks of a zone showed this time, under this abbreviation if there is one.
+/// Returns the moment at which the clocks of `zone` showed the time `civil`, under the zone abbreviation `name` if one
+/// is given. Fails unless there is exactly one; a change to or from daylight saving time repeats or skips an hour.
 fn in_zone(zone: &TimeZone, civil: DateTime, name: Option<&str>) -> Result<Timestamp, String> {
     let candidates = zone.to_ambiguous_timestamp(civil);
     let fits = |time: &Timestamp| {

@@ -148,7 +148,8 @@ struct Reader {
 }
 
 impl Reader {
-    /// Reads a marker, or else Base64 up to a marker, or else the whole line. Returns the rest of the line, which is shorter.
+    /// Consumes the next part of `text`, the unread rest of the line with the number `line`. Within a block, that is
+    /// its `END` marker, a header, or Base64 up to a marker. Returns what remains of the line, which is always shorter.
     fn read_part<'a>(&mut self, text: &'a str, line: usize) -> Result<&'a str, Error> {
         let Some(mut block) = self.open.take() else {
             return self.read_outside(text, line);
@@ -165,6 +166,7 @@ impl Reader {
             return Ok(rest);
         }
         let (data, mut rest) = text.split_at(text.find(DASHES).unwrap_or(text.len()));
+        // Dashes that begin no `END` marker, such as the next `BEGIN`, mean that this block is incomplete.
         if data.is_empty() {
             return Err(Damage::NoEnd.at(block.line));
         } else if data.contains(':') && block.der.is_empty() {
@@ -179,7 +181,9 @@ impl Reader {
         Ok(rest)
     }
 
-    /// Reads a `BEGIN`, or a line of the text around the blocks.
+    /// Consumes a `BEGIN` marker, which opens a block, or else a whole line of the text around the blocks. Returns what
+    /// remains of the line. Fails for a stray `END`, a truncated `BEGIN` or UTF-16, and records binary data and
+    /// `BEGIN`s in the middle of a line.
     fn read_outside<'a>(&mut self, text: &'a str, line: usize) -> Result<&'a str, Error> {
         if let Some(marker) = text.strip_prefix(BEGIN) {
             let (label, rest) = split_marker(marker).ok_or(Damage::Marker.at(line))?;
@@ -199,7 +203,8 @@ impl Reader {
         } else if text.contains("-\0B\0E\0G\0I\0N") {
             return Err(Damage::Utf16.at(line));
         }
-        // Every certificate, key and revocation list in DER has tags in this range. Zeros are only padding.
+        // These control bytes are DER tags that every certificate, key and revocation list contains. Zeros are allowed
+        // as padding.
         if text.contains(|letter| ('\x01'..='\x06').contains(&letter)) {
             self.binary_line.get_or_insert(line);
         }

@@ -110,6 +110,7 @@ fn parse_before_fragment(text: &str) -> Result<Url, String> {
         path: String::new(),
         text: String::new(),
     };
+    // Without a slash after the scheme, the rest is opaque, as in `unix:name`.
     if !rest.starts_with('/') && !url.scheme.is_empty() {
         rest.clone_into(&mut url.opaque);
         url.text = format!("{}:{rest}{query}", url.scheme);
@@ -193,7 +194,8 @@ fn parse_host(scheme: &str, host: &str) -> Result<Vec<u8>, String> {
         Some(_) => return Err("invalid IP-literal".to_owned()),
         None => {}
     }
-    // In other URLs than those of HTTP, a host may contain colons.
+    // For HTTP the port begins at the first colon. With other schemes the host may contain colons, so it begins at the
+    // last.
     let colon = match scheme {
         "http" | "https" => host.find(':'),
         _ => host.rfind(':'),

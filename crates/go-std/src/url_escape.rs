@@ -48,7 +48,7 @@ pub(crate) fn escape(bytes: &[u8], part: Part) -> String {
     text
 }
 
-/// Decodes escapes.
+/// Decodes the `%XX` escapes in one `part` of a URL. In a query, `+` becomes a space.
 ///
 /// # Errors
 /// Go's text for an invalid escape, or for a character that a host must not contain.
@@ -70,7 +70,7 @@ pub fn unescape(text: impl AsRef<[u8]>, part: Part) -> Result<Vec<u8>, String> {
         let escape = &rest[..rest.len().min(3)];
         let invalid = || format!("invalid URL escape {}", quote(escape));
         let decoded = decode_hex(after).ok_or_else(invalid)?;
-        // In a host only bytes that are not ASCII may be escaped, and the percent sign before a zone.
+        // In a host, only non-ASCII bytes and the percent sign before an IPv6 zone may be escaped.
         let is_allowed = match part {
             Part::Host => !decoded.is_ascii() || decoded == b'%',
             Part::Zone => matches!(decoded, b'%' | b' ') || part.is_plain(decoded),

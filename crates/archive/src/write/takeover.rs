@@ -177,7 +177,8 @@ pub(super) fn list_from(
 /// Fails with [`SourceError::Gone`] if that cannot be decided, because `end` has no anchor or the log no longer has it.
 pub(super) fn is_in_log(source: &mut dyn Source, end: Checkpoint) -> Result<bool, SourceError> {
     let index = end.position.index;
-    // A mark at or after the index shows that the entry is applied, without waiting for the cluster.
+    // A mark records when the member applied an entry. So one at or after the index shows that the entry is applied.
+    // Without one, `catch_up` waits for the cluster, and returns the applied index.
     let is_applied = !source.marks_after(index.saturating_sub(1)).is_empty();
     if !is_applied && index > source.catch_up()? {
         return Ok(false);

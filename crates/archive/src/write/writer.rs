@@ -38,6 +38,7 @@ pub struct Writer {
     archived: Option<Archived>,
     /// Timeline that the cluster has written last, or has begun.
     known: Option<TimelineId>,
+    /// True if the writer may look for a timeline to continue among the other timelines of its cluster.
     may_search: bool,
     /// State for the next base, while the segments up to it are stored.
     next_base: Option<Snapshot>,
@@ -67,7 +68,7 @@ struct Due {
 }
 
 impl Writer {
-    /// Creates the writer of a member. Its first step tries the store, whatever its duty is.
+    /// Creates the writer of a member. Its first step checks that the store responds, even if another member writes.
     pub fn new(archive: Archive, options: WriterOptions) -> Self {
         Self {
             archive,

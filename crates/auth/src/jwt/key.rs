@@ -61,7 +61,7 @@ impl SignMethod {
         }
     }
 
-    /// Parses the private key in a PEM file for this method.
+    /// Parses the private key in a PEM file for this method. An HMAC secret is not PEM, so the caller handles it earlier.
     fn parse_private_key(&self, file: &[u8]) -> Result<PrivateKey, Error> {
         let is_public =
             |block: &Block| block.is_certificate() || block.label.ends_with("PUBLIC KEY");

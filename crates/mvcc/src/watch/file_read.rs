@@ -163,7 +163,8 @@ impl<H: History> WatchHub<H> {
         Ok(())
     }
 
-    /// Requests the previous key-values for which the next responses of a stream wait, unless they are being read.
+    /// Queues a file read for the `prev_kv` values that the next responses of a stream lack. It covers at most `stretch_bytes`
+    /// of queued responses, and leaves out values that another stream has requested.
     pub(super) fn read_previous_values(&mut self, stream: StreamIndex) {
         let batches = self
             .streams

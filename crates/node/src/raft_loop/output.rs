@@ -9,8 +9,10 @@ use crate::storage::disk_threads::{BackendCommand, BackgroundJob};
 use crate::storage::wal_thread::{InlineAppend, WalCommand};
 
 impl<O: ReplySink> RaftLoop<O> {
-    /// Executes the member's actions, and repeats that as long as it syncs the log on this thread, which leads to new
-    /// actions. Returns a fatal reason if the member or the log has failed. `is_own_thread` is true on the raft thread.
+    /// Hands each part of the member's `Output` to the thread or component that executes it. If the WAL was synced on this
+    /// thread, the member has new output, so this repeats.
+    ///
+    /// Returns a fatal reason if the member or the log has failed. `is_own_thread` is true on the raft thread.
     pub(super) fn perform_all(&mut self, is_own_thread: bool) -> Option<ExitReason> {
         // A feed reader looks up the times of its entries, so these are recorded before it gets a reply.
         let mut undelivered = Vec::new();

@@ -30,7 +30,7 @@ const BEGIN_DIVISOR: u64 = 4;
 const END_DIVISOR: u64 = 5;
 /// A commit moves at most the size in use, divided by this number. The file holds these values twice until two commits later.
 const STEP_DIVISOR: u64 = 64;
-/// That share is raised to this size in a small database.
+/// Lower bound of the share that `STEP_DIVISOR` gives, for a small database.
 const STEP_SHARE_BYTES_MIN: usize = 16 * CHUNK_BYTES;
 /// A relocation ends when the file has grown by the disk's free space, divided by this number.
 const GROWTH_DIVISOR: u64 = 4;

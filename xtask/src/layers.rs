@@ -67,7 +67,7 @@ const LAYERS: &[Layer] = &[
     Layer { name: "quorate-bucket", uses: &["quorate-disk", "quorate-archive", "quorate-tls", "quorate-net"], tokio: Tokio::Must },
     Layer { name: "quorate-client", uses: &["quorate-go-std", "quorate-proto", "quorate-tls", "quorate-net"], tokio: Tokio::May },
     Layer { name: "quorate-discovery", uses: &["quorate-go-std", "quorate-proto", "quorate-dns", "quorate-tls", "quorate-client"], tokio: Tokio::May },
-    Layer { name: "quorate-trace", uses: &["quorate-go-std", "quorate-client"], tokio: Tokio::May },
+    Layer { name: "quorate-trace", uses: &["quorate-go-std", "quorate-random", "quorate-proto", "quorate-net"], tokio: Tokio::May },
     Layer { name: "quorate-profile", uses: &["quorate-random", "quorate-proto"], tokio: Tokio::Never },
     Layer { name: "quorate-transport", uses: &["quorate-threads", "quorate-random", "quorate-go-std", "quorate-metrics", "quorate-proto", "quorate-tls", "quorate-net"], tokio: Tokio::May },
     // It depends on the stores only with its feature `member`, which `rpc` turns on.

@@ -17,7 +17,6 @@ impl Version {
     pub fn parse(text: &str) -> Option<Self> {
         let without_suffix = text.split(['-', '+']).next()?;
         let parse_number = |part: &str| {
-            // `u64::from_str` would also accept a leading `+`.
             let has_only_digits = part.bytes().all(|byte| byte.is_ascii_digit());
             part.parse::<u64>().ok().filter(|_| has_only_digits)
         };

@@ -88,7 +88,7 @@ impl WalWriter {
         result.map_err(Failure::WriteLog)
     }
 
-    /// Removes the segments whose entries up to `index` a snapshot covers, and leaves it to another thread to free
+    /// Removes the oldest closed segments that have no entry after `index`, and leaves it to another thread to free
     /// their space.
     fn release_to(&mut self, index: u64) -> Result<(), quorate_wal::Error> {
         let mut files = Vec::new();

@@ -98,8 +98,8 @@ impl Service for Proxy {
 
 impl Proxy {
     /// Answers a unary call of a client with an encoded response. Forwards it to a member, except for a cached read
-    /// and, if the proxy has an advertised URL, `MemberList`. A call that may change keys also invalidates the cache,
-    /// and with a leasing prefix first waits until no leasing client caches its keys.
+    /// and, if the proxy has an advertised URL, `MemberList`. A call that may change keys also invalidates the cache.
+    /// With a leasing prefix, a put, a deletion or a transaction first waits until no leasing client caches the keys that it writes.
     pub(super) async fn respond(
         &self,
         method: Method,

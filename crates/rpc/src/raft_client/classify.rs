@@ -55,7 +55,7 @@ pub(super) fn flow(connection: u64, proposal: &Proposal) -> Flow {
 
 /// Returns the flow of a write to `key`. `user` is empty without authentication.
 ///
-/// Writes of a connection share a flow if they have the same user and the same first two key segments.
+/// Writes of a connection share a flow if they have the same user, and `prefixes` returns the same for their keys.
 pub(super) fn of_key(connection: u64, user: &str, key: &[u8]) -> Flow {
     let (first_segment, two_segments) = prefixes(key);
     // Without authentication, the first segment of the key stands in for the user.

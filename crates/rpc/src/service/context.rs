@@ -452,8 +452,8 @@ impl Context {
     }
 
     /// Returns the time at which [`Context::tick`] has work that cannot wait for the tick of an idle thread: now while
-    /// writes wait for admission, else the next timer of the watch hub or, without a leader, the next check of the
-    /// leader watchdog. Returns `u64::MAX` if there is no such work.
+    /// writes wait for admission or an overload lasts, else the next timer of the watch hub or, without a leader, the next
+    /// check of the leader watchdog if that is earlier. Returns `u64::MAX` if there is no such work.
     pub(crate) fn next_tick_ms(&self, now_ms: u64) -> u64 {
         if self.raft_client.needs_ticks() {
             return now_ms;

@@ -307,7 +307,7 @@ impl ObservedCall {
     /// error.
     ///
     /// The replication time is split into the member's WAL syncs and applies during that period. The rest of it counts
-    /// as the wait for a quorum.
+    /// as the wait for a quorum, or as admission on a sole voter.
     fn slow_call(
         &self,
         observer: &Observer,

@@ -114,8 +114,8 @@ async fn reserve(context: &Context, call: &Call, count: usize) -> Result<MemoryP
     usage.reserve(kib(value_bytes.saturating_mul(count))).await
 }
 
-/// Starts the statistics of one thread. The first thread also spawns the tasks that answer other members and that
-/// sample the metrics each minute. Returns the route of the console, if there is one.
+/// Starts the statistics of one thread. The first thread also spawns the tasks that answer other members and, if
+/// statistics are kept, sample the metrics each minute. Returns the route of the console, if there is one.
 pub(super) fn start(context: &Rc<Context>, options: &InsightOptions) -> Option<HttpRoute> {
     // Only the first thread finds the receiver. It also runs the sampler, of which a member needs one.
     if let Some(calls) = options.activity_calls.lock().take() {

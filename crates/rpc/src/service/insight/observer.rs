@@ -100,7 +100,7 @@ impl Observer {
     }
 
     /// Publishes the most lagging watcher of each of this thread's streams, up to `LAGGING_MAX`. Returns the longest
-    /// time for which one of them has been waiting for a revision, in milliseconds.
+    /// time for which any of these streams has been waiting for a revision, in milliseconds.
     ///
     /// `has_lagging` tells whether any watcher is behind now. One more call after that has ended publishes the empty
     /// list.

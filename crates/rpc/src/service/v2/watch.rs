@@ -58,7 +58,7 @@ impl Watchers {
             let subscription = RangeSubscription::new(reader.event_log(), signal, &ranges, cursor);
             (generation, subscription)
         });
-        // `mark_read` returns false if no v2 key has changed after `cursor`.
+        // If `mark_read` returns false, no v2 key has changed after `cursor`.
         if !subscription.mark_read(cursor) {
             return None;
         }

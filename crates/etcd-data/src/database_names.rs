@@ -240,8 +240,8 @@ impl Directories {
             && !is_link(&file)?)
     }
 
-    /// Returns the formats of `quorate.db` and of `db`, in that order. A `quorate.db` that links to another path is
-    /// never followed, and counts as a link to `db`.
+    /// Returns the formats of `quorate.db` and of `db`, in that order. If `db` is a regular file, a `quorate.db` that
+    /// links to another path is not followed, and counts as a link to `db`.
     fn contents(&self, disk: &dyn Disk) -> Result<(Content, Content), Error> {
         let file = content(disk, &self.database(Format::Etcd))?;
         let link = match self.has_stray_link(disk)? {

@@ -148,7 +148,7 @@ impl Plan {
         state.last_index = last_index;
         state.etcd_version_min = state.etcd_version_min.max(version_max);
         Ok(Self {
-            // Only `etcdutl snapshot restore` leaves a snapshot while the term is still the initial one.
+            // A snapshot while the term is still the initial one is taken as a sign of `etcdutl snapshot restore`.
             is_new_history: log.snapshot.index > 0 && state.hard_state.term == INITIAL_TERM,
             state,
             applied: Applied {

@@ -217,7 +217,7 @@ fn log_error(log: &ClientLog, error: &hyper::Error) {
 /// next request or response chunk. Returns the bytes that hyper has read ahead, and in the second case the awaited
 /// event.
 ///
-/// Requests with a missing or repeated `Host` field are rejected without calling `answer`.
+/// Requests that repeat the `Host` field, or lack it where HTTP/1.1 requires it, are rejected without calling `answer`.
 async fn run_hyper<T, F>(
     io: SharedIo<T>,
     answer: &impl Fn(hyper::Request<RequestBody>) -> F,

@@ -203,8 +203,8 @@ impl Reader {
         } else if text.contains("-\0B\0E\0G\0I\0N") {
             return Err(Damage::Utf16.at(line));
         }
-        // These control bytes are DER tags that every certificate, key and revocation list contains. Zeros are allowed
-        // as padding.
+        // These control bytes are DER tags, some of which occur in every certificate, key and revocation list. Zeros are
+        // allowed as padding.
         if text.contains(|letter| ('\x01'..='\x06').contains(&letter)) {
             self.binary_line.get_or_insert(line);
         }

@@ -247,7 +247,7 @@ impl Content {
     }
 
     /// Saves the current content of a sector before it changes, as a version that a power loss may restore. The first
-    /// version saved since a sync is the durable one.
+    /// version saved since a sync is the durable one, unless a failed sync has dropped the sector.
     fn save_version(&mut self, sector: usize) {
         let present = self
             .current

@@ -46,7 +46,7 @@ impl V2Keys {
         }
     }
 
-    /// Applies a log entry. If it exceeds the limits of the tree, the tree is dropped, and only `count_max` remains.
+    /// Applies a log entry. If it is malformed or does not fit in the tree, the tree is dropped, and only `count_max` remains.
     pub(super) fn apply(&mut self, entry: &Entry) {
         if let Some(Change::V2Key) = Change::of(entry) {
             self.count_max += 1;
@@ -80,8 +80,8 @@ impl V2Keys {
 }
 
 /// Returns the entries that import the v2 store below `prefix`, to follow the entries of `plan`. Returns `None` if the
-/// store is empty or not a valid tree, if the cluster has other members, or if an alarm or existing keys might make
-/// them fail.
+/// store is empty or not a valid tree, if there is no log, if the cluster has other members or an uncommitted change of
+/// members, or if an alarm or existing keys might make the entries fail.
 pub(super) fn import_entries(
     disk: &dyn Disk,
     plan: &Plan,

@@ -61,8 +61,8 @@ impl RunningCall {
         } else {
             return Poll::Pending;
         };
-        // The result is for the report of slow calls. Streams are never reported: their clients decide how long they
-        // last.
+        // The returned duration is only for the report of slow calls. Streams are never reported: their clients decide
+        // how long they last.
         let _ = self.record.end(&result);
         Poll::Ready(result)
     }

@@ -201,8 +201,8 @@ impl<S: Service> Unary<S> {
         Poll::Ready(())
     }
 
-    /// Waits for the request, and passes it to the service. The call is held back while the client has too many unread
-    /// responses on this connection.
+    /// Waits for the request, and passes it to the service. Unless its method has a small response, the call is held back
+    /// while the client has too many unread responses on this connection.
     ///
     /// Ready if the request cannot be read or the service responds at once. Otherwise stores the service's future in
     /// `step`.

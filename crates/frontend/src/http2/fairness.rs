@@ -82,8 +82,8 @@ impl Turns {
     /// Becomes ready when the connection may read, with the amount that it may read.
     ///
     /// A connection that is not queued may read at once, but only a little if busy connections are taking turns. A
-    /// queued connection waits for a full turn. That turn reports a backlog if this connection, or the thread's queue,
-    /// has been busy for long.
+    /// queued connection waits for a full turn. That turn reports a backlog if this connection has been busy for at least
+    /// `BACKLOG_TIME`, or the thread's queue for a time within `THREAD_BACKLOG_TIME`.
     pub(super) fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<Turn> {
         let Some(waiting) = &mut self.waiting else {
             // The connection is not queued, so its last turn has reached the end of its input.

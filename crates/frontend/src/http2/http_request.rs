@@ -149,13 +149,13 @@ impl Body for StreamBody {
     type Data = Bytes;
     type Error = StreamClosed;
 
-    /// Returns the next data of the stream. While there is none, asks for a larger flow-control window.
+    /// Returns the next data of the stream. While there is none, asks for more flow-control window if the windows are narrow.
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, StreamClosed>>> {
         let Poll::Ready(data) = self.stream.poll_data(cx) else {
-            // The window may open by as much as has been read so far, so it grows only for a client that really sends.
+            // A narrow window may open by as much as has been read so far, so it grows only for a client that really sends.
             self.stream
                 .expect_data(self.read_bytes.min(EXPECTED_BYTES_MAX));
             return Poll::Pending;

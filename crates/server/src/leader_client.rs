@@ -69,7 +69,8 @@ impl LeaderClient for PeerLeaderClient {
         })
     }
 
-    /// Returns the member that responds at `urls`, if there is one other than `except`.
+    /// Returns the connected member, other than `except`, that responds at `urls`. Returns `None` if there is none, or if
+    /// the URLs respond much more slowly than the connected members.
     fn member_at(
         &self,
         urls: Vec<String>,

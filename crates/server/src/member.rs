@@ -177,7 +177,8 @@ impl RunningMember {
     /// On a request to stop or restart, it closes the API server and then stops the raft loop. Returns when the raft
     /// loop has ended.
     ///
-    /// Between events, a member that has its own process samples the load, and adapts the scheduling policy to it.
+    /// If the member has its own process and `schedules_batches` is set, it samples the load between events, and adapts
+    /// the scheduling policy to it.
     pub(crate) fn run(
         &mut self,
         ports: &mut Ports,

@@ -91,8 +91,8 @@ impl Identity {
     }
 }
 
-/// Returns the certificate blocks of a file, and fails if there is none. The file may also hold the key; any other
-/// block is skipped with a warning.
+/// Returns the certificate blocks of a file, and fails if there is none. The file may also hold the key and its
+/// parameters; any other block is skipped with a warning.
 fn certificate_blocks(files: &Files, path: &Path) -> Result<Vec<Block>, Error> {
     let blocks = files.blocks(path)?.into_iter();
     let (certificates, others): (Vec<_>, Vec<_>) =

@@ -32,8 +32,8 @@ impl Options {
         }
     }
 
-    /// Returns the attributes of all spans, ordered by key. The service name and the instance id override those in
-    /// `resource_attributes`, whose malformed pairs are skipped.
+    /// Returns the attributes of all spans, ordered by key. The service name and a non-empty instance id override those
+    /// in `resource_attributes`, whose malformed pairs are skipped.
     ///
     /// Source: etcd v3.7.1 server/embed/config_tracing.go `newTracingExporter`.
     pub(crate) fn resource(&self) -> Resource {

@@ -287,7 +287,7 @@ pub(crate) fn changes_of(layout: &Layout, revision: &RevisionEvents) -> Result<V
         return Ok(changes_of_v3_write(changes.collect()));
     };
     let Some(action) = Action::from_name(&decode(&action_put.record)?.value) else {
-        // The action is `refresh`, which no watch sees.
+        // The action is `refresh` or an unknown one, which no watch sees.
         return Ok(Vec::new());
     };
     // The write's own node has the longest path of a put, or the shortest of a removal. The other keys are its new ancestors,

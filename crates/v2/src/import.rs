@@ -46,7 +46,7 @@ impl Import {
             layout.all_of("-passwords"),
             all_levels.clone(),
         ];
-        // Builds a first transaction: if `condition` holds, it deletes all v2 data and marks this import as running.
+        // Builds a first transaction: if `condition` holds, it deletes all nodes, users and roles, and marks this import as running.
         let start_if = |condition| {
             let mut success = Vec::new();
             for (key, range_end) in &data_ranges {

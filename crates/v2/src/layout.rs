@@ -225,8 +225,8 @@ impl Indexes {
 
     /// Builds a node without children from the records of its own, its `created` and its `ttl` key.
     ///
-    /// v3 clients change only the node's own key. So a `created` record from before that key's creation, and a `ttl`
-    /// record from before its last change, are outdated and ignored.
+    /// A v3 client may change the node's own key without the other two. So a `created` record from before that key's
+    /// creation, and a `ttl` record from before its last change, are outdated and ignored.
     pub(crate) fn node(
         self,
         path: KeyPath,

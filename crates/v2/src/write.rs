@@ -249,8 +249,8 @@ impl Tree<'_> {
         txn::modified_at(self.layout.import.clone(), self.indexes.import_revision)
     }
 
-    /// Adds the puts that watches need to rebuild the event: the action and, for a node with a TTL, the time from which
-    /// the TTL counts. A refresh records no time, since no watch sees it. Returns the transaction and its plan.
+    /// Adds the puts that watches need to rebuild the event: the action and, if the node has or had a TTL, the time of
+    /// the write. A refresh records no time, since no watch sees it. Returns the transaction and its plan.
     fn complete(&self, mut draft: Draft) -> (TxnRequest, Plan) {
         let plan = draft.plan;
         let action = if plan.is_refresh {
@@ -273,8 +273,8 @@ impl Tree<'_> {
     }
 
     /// Chooses the number of a node that is created in order, and appends it to the draft's path. The number is at
-    /// least `number_min`, and above both the tree's index and the last name given, which the draft also updates. Names
-    /// that exist already are skipped.
+    /// least `number_min`, and above both the tree's index and the last name given, which the draft also updates. Up to
+    /// `NAMES_SKIPPED_MAX` names that exist already are skipped.
     ///
     /// Differs from etcd: a transaction cannot know its own revision, so concurrent writes make the name differ from the index.
     /// The names in a directory still grow in the order of the writes, also if earlier ones were deleted.

@@ -119,7 +119,7 @@ pub(crate) fn has_valid_policies(path: &[&Certificate]) -> bool {
 }
 
 /// Returns the policies that are valid for a certificate: those of its own `policies` that its issuer has `allowed`.
-/// `may_use_any` is false if an authority above has inhibited `anyPolicy`.
+/// If it lists `anyPolicy` and `may_use_any` is true, all allowed policies stay valid.
 fn narrow<'a>(allowed: Valid<'a>, policies: &'a Policies, may_use_any: bool) -> Valid<'a> {
     if policies.list.is_empty() {
         return None;

@@ -63,7 +63,7 @@ pub(crate) async fn run_stream(shared: Arc<Shared>, peer: Arc<PeerState>, kind: 
     loop {
         let began = Instant::now();
         let opened = open_stream(&shared, &peer, kind).await;
-        // Both streams of a peer fail together, so only one of them checks whether its process has ended.
+        // If the peer's process has ended, both streams are refused, so only one of them checks for that.
         if kind == StreamKind::Message && is_refusal(&opened) {
             report_if_gone(&shared, &peer).await;
         }

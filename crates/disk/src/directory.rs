@@ -8,8 +8,8 @@ use std::path::Path;
 /// Creates a directory and its missing parents, and makes their names durable: a directory whose name is lost loses its content.
 ///
 /// Returns true if the names are durable. Returns false if a new directory lies in one that this process may write but
-/// not read, since such a parent cannot be synced. If the directory already existed, it is assumed that its creator has
-/// synced it.
+/// not read, since such a parent cannot be synced. If a directory in such a parent already existed, it is assumed that
+/// its creator has synced the parent.
 ///
 /// # Errors
 /// Any I/O error, for example if a file has the name of the directory.

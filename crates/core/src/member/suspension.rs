@@ -70,7 +70,7 @@ impl Member {
             return false;
         }
         let (token, changes_state) = match submission {
-            // A login is allowed, because a client may need one to save a snapshot. Its token is not stored anyway.
+            // A login counts as a read, because a client may need one to save a snapshot. Its token is not stored anyway.
             Submission::Propose(proposal) => {
                 let is_login = matches!(proposal.request, Request::Authenticate { .. });
                 (proposal.token, !is_login)

@@ -32,7 +32,8 @@ enum State {
 }
 
 /// Runs `member prune`: removes each member that has one of the given peer URLs. Fails without a removal if more than
-/// `--max-voters` voters would remain. Does not connect at all if `--metrics-urls` show that it can be skipped.
+/// `--max-voters` voters would remain, unless that is 0. Makes no gRPC call if `--metrics-urls` show that it can be
+/// skipped.
 pub(super) async fn prune(invocation: Invocation) -> Outcome {
     if !invocation.args.is_empty() {
         return Err(Failure::bad_args("too many arguments, use --peer-urls"));

@@ -89,8 +89,8 @@ impl Reader {
         }
     }
 
-    /// Reads the comparisons and both lists of requests. Rejects failure requests that can never run. Unless the input
-    /// is a terminal, also rejects text that follows within `SURPLUS_TIMEOUT`.
+    /// Reads the comparisons and both lists of requests. Rejects a transaction that has only failure requests, since
+    /// they can never run. Unless the input is a terminal, also rejects text that follows within `SURPLUS_TIMEOUT`.
     async fn transaction(&mut self) -> Outcome<TxnRequest> {
         let mut txn = TxnRequest::default();
         self.prompt("compares:");

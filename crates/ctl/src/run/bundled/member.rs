@@ -16,7 +16,7 @@ use crate::terminal::print_error;
 /// Time for which the pod of a removed member waits to be deleted. After its restart the member would add itself again.
 const REMOVED_PAUSE: Duration = Duration::from_secs(120);
 
-/// Runs the server as a child process, and returns when it has exited. A signal is passed on to it as SIGTERM.
+/// Runs the server as a child process, and returns when it has exited. On SIGINT or SIGTERM, sends it SIGTERM.
 ///
 /// On Kubernetes, if the server exits because its member was removed, this waits for `REMOVED_PAUSE` before it returns.
 pub(super) async fn run(variables: Variables, args: &[Vec<u8>]) -> Outcome {

@@ -79,8 +79,8 @@ impl Survey {
             report.note_uncompared_members(&members);
         }
         brief.check_leaders(&responses, &mut report).await;
-        // Endpoints without a response are reported only if no member has a finding. Otherwise they most likely belong
-        // to that member, and would repeat its finding.
+        // Endpoints without a response are reported only if the check "member" has no finding, such as an unreachable
+        // member. Otherwise they most likely belong to that member, and would repeat its finding.
         if report
             .findings
             .iter()
@@ -155,7 +155,7 @@ impl Survey {
         }
         let mut report = report_of_health_checks(&responses.health_checks);
         anonymous.check_leaders(&responses, &mut report).await;
-        // With a quorum, no other finding explains `error`, so the skipped checks are reported.
+        // The skipped checks are reported only if the cluster is known to have a quorum, which a login needs.
         if report.has_quorum == Some(true) {
             let problem = format!("checks that require authentication were skipped: {error}");
             let remedy = match self.settings.credentials {
@@ -206,8 +206,8 @@ impl Survey {
         self.ask_with(urls, self).await
     }
 
-    /// Requests the status and the health check of each URL in parallel. The status call uses the credentials and the
-    /// timeout of `status_survey`, and the health check those of `self`.
+    /// Requests the status and the health check of each URL in parallel. The status call uses the settings and the
+    /// timeout of `status_survey`. The health check uses those of `self`, but does not log in.
     async fn ask_with(&self, urls: &BTreeSet<String>, status_survey: &Self) -> Responses {
         let ask = async |url: &String| {
             // The status call would wait for a closed port to open. So a refused connection of the health check is the

@@ -72,7 +72,7 @@ impl Changes {
         let mut leases = BTreeMap::from([(0, true)]);
         while let Some(key) = first_key([Some(old), until.as_deref_mut(), Some(now)]).await? {
             let now_kv = now.take(&key);
-            // `take_checked` fails if the old state comes from a history that the current key cannot descend from.
+            // `take_checked` fails if the old state comes from a shadow's archive, and the current key cannot descend from it.
             let old_kv = old.take_checked(&key, now_kv.as_ref())?;
             // The version to undo is the one at `until`, or else the current one.
             let until_kv;

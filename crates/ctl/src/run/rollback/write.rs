@@ -133,8 +133,8 @@ async fn send_txn(
     if response.succeeded {
         return Ok(None);
     }
-    // The comparison also fails if an earlier attempt has written the key. Larger batches get here after the caller has
-    // split them.
+    // The comparison also fails if an earlier attempt has written the key. That is checked only for a single key,
+    // because the caller splits a larger batch and sends its parts again.
     if let [change] = changes
         && is_done(ctx, change).await?
     {

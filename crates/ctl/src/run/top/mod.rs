@@ -68,7 +68,7 @@ pub(super) async fn top(invocation: Invocation) -> Outcome {
     let mut measure = measure
         .ok_or_else(|| Failure::bad_args("--sort-by must be ops, bytes, scanned or events"))?;
     let ctx = invocation.connect().await?;
-    // Keys are not read for a single frame, or if the frames are JSON, which only the views of traffic support.
+    // The keyboard is not read with `--once`, or if the frames are JSON, which only the views of traffic support.
     let is_live =
         !ctx.flags.bool("once") && (view == View::Members || ctx.printer.format != Format::Json);
     let keyboard = if is_live { Keyboard::open()? } else { None };

@@ -246,7 +246,8 @@ fn read_variables(
         .iter()
         .any(|name| !flags.text(name).is_empty())
         || !flags.list("discovery-endpoints").is_empty();
-    // The default initial cluster would otherwise be rejected as a second way to find the cluster.
+    // With DNS or v3 discovery, the default initial cluster would otherwise be rejected as a second way to find the
+    // cluster.
     if discovers && !flags.is_given("initial-cluster") {
         flags.put("initial-cluster", Value::Text(String::new()));
     }

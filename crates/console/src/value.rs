@@ -312,9 +312,9 @@ impl Shown {
 
 /// Formats the versions in `history`, the newest first, each with its value and its diff from the previous version.
 ///
-/// If `history.has_more`, its oldest version only serves as the base of a diff and is not returned, so `history` should
-/// have one more than is wanted. Once `limits` are used up or the server has omitted a value, the remaining versions
-/// are listed without values.
+/// If `history.has_more` and it has several versions, the oldest only serves as the base of a diff and is not returned,
+/// so `history` should have one more than is wanted. Once `limits` are used up or the server has omitted a value, the
+/// remaining versions are listed without values.
 #[must_use]
 pub fn describe(
     key: &[u8],

@@ -251,8 +251,8 @@ impl<T> Admission<T> {
         let wait_max_us = (timeout_us / 2).min(server_timeout_us / 4 * 3);
         // Twice the usual latency is reserved for executing the call, within a fifth and a half of its timeout.
         let execution_us = (2 * self.window.usual_latency_us).clamp(timeout_us / 5, timeout_us / 2);
-        // `arrivals` only serves to find overdue calls. If no call waits, its tickets are stale. During an overload, a
-        // call is refused long before it is overdue.
+        // `arrivals` only serves to find overdue calls. If no call waits, its tickets are stale. During an overload, an
+        // overdue call would be refused anyway.
         if self.waiting_calls == 0 || self.is_overloaded() {
             self.arrivals.clear();
         }
@@ -301,7 +301,7 @@ impl<T> Admission<T> {
             return None;
         }
         let (group, _) = groups.first()?;
-        // An overdue call goes before the flow that has its turn, unless that flow is light.
+        // An overdue call goes before the flow that has its turn, unless that flow's connection is light.
         let overdue = if is_light { None } else { self.overdue_flow() };
         let flow = overdue.unwrap_or(Flow { connection, group });
         let call = self.backlog(flow)?.calls.pop_front()?;

@@ -204,7 +204,7 @@ impl MemberComparison {
             if leads(status) && !others.is_empty() {
                 return Some(ComparisonTask::AskDigests(others));
             }
-            // There is no member to ask, so the round is recorded as one without responses.
+            // This member does not lead or has no member to ask, so the round is recorded as one without responses.
             check.handle_digests(now_ms, &[], &status.alarms());
         }
         Some(ComparisonTask::Wait(self.next_digests_ms - now_ms))

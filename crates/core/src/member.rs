@@ -408,8 +408,8 @@ impl Member {
     /// Sets the clock to the monotonic `now_ms`, ticks raft, and runs the periodic work: timeouts, lease expiry,
     /// version and quota checks, flushes and snapshots.
     ///
-    /// While the member resumes from a pause of its process, no caller times out: its response may be among the
-    /// messages that are not processed yet.
+    /// While the member resumes from a pause of its process, no caller times out, unless the member is suspended: its
+    /// response may be among the messages that are not processed yet.
     pub fn handle_tick(&mut self, now_ms: u64) {
         self.handle_time(now_ms);
         // A suspended member has lost the path to its files. It does not tick raft, and only ends requests and flushes.

@@ -189,9 +189,9 @@ impl Member {
     /// so it promotes its lessor. Later ones replace member changes that raft dropped while another one was pending.
     /// They must not promote the lessor again, because that would restart the TTL of every lease.
     ///
-    /// On every member, an empty entry also shows that requests may have been lost. Those that were forwarded to a
-    /// failed leader now fail, unless they were bound to its term and can be proposed again. Pending member changes and
-    /// the current ReadIndex request are sent again.
+    /// On every member, an empty entry also shows that requests may have been lost. Writes that were bound to an
+    /// earlier term are proposed again. Unbound ones fail if they were forwarded to a leader whose process has ended.
+    /// Pending member changes and the current ReadIndex request are sent again.
     ///
     /// Differs from etcd, where every empty entry promotes the leader's lessor.
     fn apply_empty_entry(&mut self, term: u64) {

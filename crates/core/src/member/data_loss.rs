@@ -331,8 +331,9 @@ impl Member {
     /// and asks that member for its lineage summary. `is_read_since` is true if a linearizable read succeeded on this
     /// member after the response. A sole voter that has applied all committed entries needs no such read.
     ///
-    /// - If the list is consistent, the sender's messages are accepted. If this member's state is known to be current,
-    ///   or it has not published itself yet, the sender also counts as sharing this history, and is no longer ignored.
+    /// - If the list is consistent and contains the sender, the sender's messages are accepted.
+    /// - If it is consistent, and this member's state is known to be current or it has not published itself yet, the sender
+    ///   counts as sharing this history. It is no longer ignored, unless a stop is already scheduled.
     /// - If the list shows lost data, the sender is ignored, and `judge_ignored_members` decides whether this member
     ///   must stop. If it continues, a newly ignored sender is logged.
     pub fn handle_member_list(
@@ -444,7 +445,8 @@ impl Member {
             let what = "reports that this member has run before, but its data is missing";
             return MemberListVerdict::DataLost(what.to_owned());
         }
-        // A list that still has a removed member is older than this member's own, so it proves nothing.
+        // A list that still has a removed member is older than this member's own, so it proves nothing, unless this
+        // history was restarted on purpose.
         let is_removed = |member: &pb::Member| cluster.is_removed(member.id);
         let is_sender_behind = !self.data_loss.is_new_history && members.iter().any(is_removed);
         if !is_read_since || is_sender_behind {

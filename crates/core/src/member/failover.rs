@@ -52,8 +52,8 @@ struct LostCalls {
 
 impl Member {
     /// Handles the report that a member's process has ended: its connections are closed, and all its ports refuse new
-    /// ones. If that member is this follower's leader, notes the requests that were lost with it and begins an early
-    /// election.
+    /// ones. If that member is this follower's leader and pre-votes are enabled, notes the requests that were lost with
+    /// it and begins an early election.
     #[doc(hidden)]
     pub fn handle_peer_gone(&mut self, id: MemberId) {
         let raft = &self.node.raft;

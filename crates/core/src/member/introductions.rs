@@ -328,7 +328,8 @@ impl Member {
     }
 
     /// Returns true if a message may go to raft. If its sender is not introduced or has another lineage, requests its
-    /// lineage summary and drops the message. Votes for this member are dropped while it lacks committed entries.
+    /// lineage summary and drops the message, except a write that a sender not yet introduced forwards for this
+    /// leader's term. Votes for this member are dropped while it lacks committed entries.
     pub(super) fn admit_by_lineage(&mut self, message: &Message) -> bool {
         use MessageType::{MsgPreVoteResp, MsgProp, MsgVoteResp};
         let from = message.from();

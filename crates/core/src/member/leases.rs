@@ -126,9 +126,9 @@ impl Member {
     /// Renews a lease without confirming leadership first. The reply is delayed if a checkpoint must be cleared first,
     /// or if the lease has expired and waits for its revocation. A TTL of 0 in the reply means that the lease is gone.
     ///
-    /// A lease whose revocation is committed but not applied yet counts as gone, because another member may have
-    /// acknowledged the revocation. If finding that out is too much work now, the renewal waits until the entries are
-    /// applied.
+    /// In a cluster of several members, a lease counts as gone if a committed but unapplied revocation is known to
+    /// succeed, because another member may have acknowledged the revocation. If finding that out is too much work now,
+    /// the renewal waits until the entries are applied.
     pub(super) fn renew_now(&mut self, caller: Caller, id: LeaseId) {
         match self.is_revocation_waiting(id) {
             Some(true) => return self.reply(caller.token, SubmitResult::LeaseRenewed { ttl_s: 0 }),

@@ -162,8 +162,8 @@ impl DataDir {
         applier.revision_after(&entries).ok()
     }
 
-    /// Completes `facts` from the database alone, for a member that has no peers, or whose stored lineage ends where
-    /// its database does. Returns `None` for any other member, whose WAL must be read.
+    /// Completes `facts` from the database alone, for a member that has no peers, or whose stored lineage has client
+    /// data and ends where its database does. Returns `None` for any other member, whose WAL must be read.
     fn read_without_wal(&self, facts: &Facts, backend: &Backend) -> Option<Facts> {
         let members = members_of(backend);
         let facts = Facts {

@@ -188,7 +188,7 @@ fn owned<T>(owner: Identity, value: T) -> Owned<T> {
 /// Stores the lineage of a member for its next start.
 ///
 /// # Errors
-/// The directory cannot be changed. The next start then lacks the part of the lineage that is no longer in the WAL.
+/// The directory cannot be changed. The next start may then lack a part of the lineage that is no longer in the WAL.
 pub fn store_history(
     disk: &dyn Disk,
     data_dir: &Path,

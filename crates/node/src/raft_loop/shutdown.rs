@@ -26,7 +26,7 @@ impl<O: ReplySink> RaftLoop<O> {
 
     /// Stops the member, sends its last output, stores its lineage and any evidence of lost data, and joins the disk
     /// threads. Flushes the database after a requested stop, and after a failure if it is damaged. Returns the final
-    /// exit reason.
+    /// exit reason. After a panic, it only stops the transport and joins the disk threads.
     fn stop_all(mut self, exit_reason: ExitReason) -> ExitReason {
         if let ExitReason::Fatal(Failure::Panic) = exit_reason {
             // The member may be half changed, so nothing more of it is sent or stored.

@@ -60,8 +60,8 @@ pub(crate) struct CompactionTimer {
 }
 
 impl CompactionTimer {
-    /// Runs one step of the compaction, and records its duration unless it was blocked. The first step visits the key
-    /// index, so it also counts as the index compaction.
+    /// Runs one step of the compaction, and records its duration unless it was blocked. The first such duration is also
+    /// recorded in the histogram of the index compaction.
     pub(crate) fn step(
         &mut self,
         job: &mut CompactionJob,

@@ -71,8 +71,10 @@ impl Check {
     }
 
     /// Runs the start's state machine up to its first step that would wait or write, and reports each plan. It queries
-    /// the other members, and simulates opening or converting the directory. If that fails in a way that a real start
-    /// would react to, it continues with the next plan. `is_in_use` is true if etcd is running on the directory.
+    /// the other members, and simulates opening or converting the directory. After a failure that a real start would
+    /// react to, it continues with the next plan, unless that was a conversion.
+    ///
+    /// `is_in_use` is true if etcd is running on the directory.
     fn decide(
         &mut self,
         ctx: StartContext<'_>,

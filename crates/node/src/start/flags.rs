@@ -194,7 +194,7 @@ impl Flags {
 
     /// Returns the reason why a plan must not run with `--update-peer-urls`: it would bootstrap a new cluster, the data
     /// belongs to another member, or the flags have inconsistent or old addresses. Returns `None` without that flag,
-    /// and once the move is complete.
+    /// and once the move is complete, unless the flags have yet another address for this member.
     pub(super) fn reason_not_to_move(&self, facts: &Facts, plan: Plan) -> Option<String> {
         let listed = self.new_peer_urls.as_ref()?;
         let stored = stored_owner(facts);

@@ -168,8 +168,8 @@ impl StartMachine {
     pub fn handle_error(&mut self, error: &StartError) {
         let kind = LastFailure::of_start(error, &self.facts.repairs, self.planner.has_run());
         match error {
-            // A file that does not open may be readable later, so opening is retried. A loss that the peers have proven
-            // is permanent.
+            // A file that does not open may be readable later, so opening is retried if the member would otherwise need
+            // a new ID. A loss that the peers have proven is permanent.
             StartError::Open(_) => self.planner.fail_to_open(kind),
             _ => self.planner.fail(kind, []),
         }

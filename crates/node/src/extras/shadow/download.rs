@@ -197,7 +197,7 @@ impl FirstCopy {
         // Resolving a host name may take long, and nothing waits for the result.
         runtime.shutdown_background();
         let cluster_id = received?;
-        // This only checks that the snapshot is complete and has a known format.
+        // This checks all pages and rows of the snapshot. The origin itself is not needed here.
         Origin::of(&download.open()?).map_err(|error| error.to_string())?;
         Ok(Record {
             cluster_id,

@@ -308,8 +308,8 @@ impl Source {
             .unwrap_or_default())
     }
 
-    /// Makes a unary call without retries, and returns `None` if it fails with one of the `expected` error texts. It
-    /// fails if no data arrives for `timeout`.
+    /// Makes a unary call, and returns `None` if it fails with one of the `expected` error texts. The call may take
+    /// longer than `timeout` only while its connection transfers data, and at most `LONG_TIMEOUT`.
     pub(super) async fn unary_unless<Q, A>(
         &self,
         method: &str,

@@ -148,7 +148,7 @@ impl RepairSource {
     }
 
     /// Fails unless this member has applied all committed entries. A member without a leader passes if it has ever
-    /// applied a leader's entry, because the cluster then commits nothing. The member under repair keeps its log, and
+    /// applied a leader's entry, although it may lack some. The member under repair keeps its log, and
     /// applies any later entries from there.
     async fn check_current(&self) -> Result<(), String> {
         if self.cluster.view.leader().0 == 0
@@ -166,7 +166,7 @@ impl RepairSource {
         }
     }
 
-    /// Checks that this member may be the source for the member `repaired`: a majority of the voters must have its
+    /// Checks that this member may be the source for the member `repaired`: a majority of the intact voters must have its
     /// key-value hash (see `compare_with_voters`). Fails if the leader is lost during the check, and starts over if the
     /// set of unreachable members changes while there is no leader.
     async fn check_majority(&self, repaired: u64) -> Result<(), String> {

@@ -217,8 +217,8 @@ fn malformed(value: &[u8], view: View) -> Decoded {
     render("malformed", object, true, view)
 }
 
-/// Applies `view` to a decoded object, and writes it as YAML. If Secrets are hidden, `is_secret` says whether the
-/// object is treated as one; otherwise only Secrets nested in it are hidden.
+/// Applies `view` to a decoded object, and writes it as YAML. If the view hides Secrets, the object is treated as one if
+/// `is_secret`, and is otherwise searched for nested ones.
 fn render(kind: &str, mut object: Node, is_secret: bool, view: View) -> Decoded {
     let manager = metadata::complete(&mut object, view);
     let manager = manager.filter(|text| name(text.as_bytes()).is_some());

@@ -58,8 +58,8 @@ fn scale(digits: &str, decimal_places: usize, factor: i128) -> Option<i64> {
     i64::try_from(amount).ok()
 }
 
-/// Rewrites a whole number in exponent notation as plain digits. Returns `None` for any other text. Helm prints large
-/// numbers that way, such as `1.5e+06`.
+/// Rewrites a whole number in exponent notation as plain digits. Returns `None` if the exponent is missing, invalid or leaves a
+/// fraction. The mantissa is not validated. Helm prints large numbers that way, such as `1.5e+06`.
 fn without_exponent(text: &str) -> Option<String> {
     let (mantissa, exponent) = text.split_once('e')?;
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));

@@ -78,8 +78,8 @@ impl CompactionGain {
         None
     }
 
-    /// Adds the size of each row of a key to the part of the history whose compaction frees it, and to `deleted_bytes`
-    /// or `kept_bytes` where they apply. `key_bytes` is the size of the key, which stands for the record of a deletion.
+    /// Adds the size of each row of a key to the part of the history whose compaction frees it, and to `deleted_bytes` or
+    /// `kept_bytes` where they apply. `key_bytes` is the encoded size of the key field, which is the record of a deletion.
     ///
     /// `changes` are the newest first. Each has its main revision and the size of its record, or `None` for a deletion.
     fn add_key(&mut self, key_bytes: u64, changes: impl Iterator<Item = (i64, Option<u32>)>) {

@@ -22,9 +22,9 @@ pub(crate) struct QueueEnd {
     pub(crate) count: usize,
 }
 
-/// Serves a request with limit 1 that is sorted by create revision, without sorting its range at main revision `at`.
-/// Returns `None` if the caller must fetch and sort the range: for any other request, for a range with few keys, or if
-/// the key index no longer has the recent changes that this needs.
+/// Serves a request with limit 1 that is sorted by create revision, without sorting its range at main revision `at`. Returns
+/// `None` if the caller must fetch and sort the range: for any other request, for most revision filters, for a range with few
+/// keys, or if the recent changes in the key index do not show the result.
 pub(crate) fn read_queue_end(
     view: &View<'_>,
     request: &RangeRequest,

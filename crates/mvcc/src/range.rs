@@ -62,8 +62,8 @@ impl Fetched {
         }
     }
 
-    /// Adds a key, which must be above all earlier ones. For a keys-only request, also encodes its key-value now,
-    /// without a lease, since the index has none.
+    /// Adds a key, which must be above all earlier ones. For a keys-only request that is not sorted by value, also encodes its
+    /// key-value now, without a lease, since the index has none.
     fn push(&mut self, key: KeyParts<'_>, version: KeyVersion) {
         let position = match &mut self.keys_only {
             None => 0..0,

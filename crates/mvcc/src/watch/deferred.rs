@@ -358,7 +358,8 @@ impl<H: History> WatchHub<H> {
         response.load(&self.source, &self.options)?;
         // `load` leaves `loaded` unset only if the response is already done.
         let is_end = response.loaded.take().unwrap_or(true);
-        // Any number of streams may be reading deferred responses at once, so each may buffer only a few events.
+        // Any number of streams may be reading deferred responses at once, so a message above `stretch_bytes` is sent in parts if
+        // possible.
         let bytes_max = self.response_bytes_max.unwrap_or(usize::MAX);
         let bytes_max = bytes_max.min(self.options.stretch_bytes);
         let part = response.take_part(self.options.fragment_bytes, bytes_max, is_end)?;

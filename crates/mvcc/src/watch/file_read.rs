@@ -130,9 +130,9 @@ impl<H: History> WatchHub<H> {
         self.reads.finished.push_back(read);
     }
 
-    /// Reads and sends the next events of the watcher at `position`. If that would block, the read is handed to the
-    /// owner of the hub instead, and room for its result is reserved in the stream. A read by the key index is dropped
-    /// if it is not first in its line, or if another one runs; it is tried again in the watcher's turn.
+    /// Reads and sends the next events of the watcher at `position`. If that would block, the read is handed to the owner of the
+    /// hub instead, and for a read by the key index, room is reserved in the stream. Such a read is dropped if it is not first in
+    /// its line, or if another one runs for its subject; it is tried again in the watcher's turn.
     pub(super) fn read(
         &mut self,
         position: Position,
@@ -163,8 +163,9 @@ impl<H: History> WatchHub<H> {
         Ok(())
     }
 
-    /// Queues a file read for the `prev_kv` values that the next responses of a stream lack. It covers at most `stretch_bytes`
-    /// of queued responses, and leaves out values that another stream has requested.
+    /// Queues a file read for the `prev_kv` values that the next responses of a stream lack. It covers the first response and
+    /// further ones within `stretch_bytes`, without values that are already requested. Does nothing if the first needs no new
+    /// read.
     pub(super) fn read_previous_values(&mut self, stream: StreamIndex) {
         let batches = self
             .streams
@@ -215,8 +216,8 @@ impl<H: History> WatchHub<H> {
         Ok(())
     }
 
-    /// Acts on the outcome of a read for the watcher at `position`: sends its events, prepares the next read, or
-    /// cancels the watchers that need a damaged value. If a read by the key index has failed, a scan takes its place.
+    /// Acts on the outcome of a read for the watcher at `position`: sends its events, prepares the next read, or cancels the
+    /// watchers that need a damaged value. If a read by the key index meets compacted or damaged rows, a scan takes its place.
     fn use_outcome(
         &mut self,
         position: Position,

@@ -282,8 +282,8 @@ impl Streams {
     }
 
     /// Queues events for a watcher, in fragments if they are large and `fragment` is set. Returns `Full` and queues nothing if
-    /// they do not fit or the queue has too many responses; they always fit into an empty queue. The stream then stays
-    /// full until it is half empty. Events for a closed stream are dropped.
+    /// they do not fit or the queue has too many responses; they always fit into an empty queue. The stream then stays full until
+    /// it is half empty and has at most `backlog_responses_max` responses. Events for a closed stream are dropped.
     pub(super) fn send(
         &mut self,
         at: StreamIndex,

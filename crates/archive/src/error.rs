@@ -134,7 +134,7 @@ impl Error {
     }
 
     /// Converts an error of reading the object `name`. The `io::Error` may wrap a [`StoreError`] or a [`Fault`].
-    /// Any other I/O error comes from decoding the object, and so counts as damage.
+    /// Any other I/O error counts as damage of the object.
     pub(crate) fn of_read(name: &str, error: io::Error) -> Self {
         let error = match error.downcast::<StoreError>() {
             Ok(StoreError::NotFound) => return Fault::Missing.of(name),

@@ -90,7 +90,7 @@ impl TimeShare {
     /// time. Short pauses are added up, and returned later as one.
     fn delay_after(&mut self, writes: &WriteLatency, worked: Duration) -> Duration {
         // Writes during this work must not raise the estimate of the usual latency, unless the work is already at its
-        // smallest share. Otherwise a heavier load or a slower disk would keep it throttled forever.
+        // smallest share. Without that exception, a heavier load or a slower disk would keep it throttled forever.
         if self.percent > SHARE_PERCENT_MIN {
             writes.mark_disturbed();
         }

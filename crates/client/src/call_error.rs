@@ -63,8 +63,8 @@ impl std::fmt::Display for CallError {
 
 impl Error for CallError {}
 
-/// Message with which a Quorate member that lags behind its cluster refuses a call, so that the client tries another
-/// member.
+/// Message with which a member of Quorate 0.1.2 that lags behind its cluster refuses a call, so that the client tries
+/// another member.
 const BEHIND: &str = "there is no connection available";
 
 /// Returns true if the server was not reached or could not accept the call.

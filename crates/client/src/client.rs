@@ -386,8 +386,8 @@ impl Client {
 
     /// Returns true if a call that has failed `failures` times, last with `error`, may be sent again.
     ///
-    /// Also logs the failure unless the call was never sent, and drops the connection if the server did not answer, so
-    /// that the next attempt uses the next endpoint.
+    /// Also logs the failure unless the call was never sent, and drops the connection if the server was unreachable or
+    /// unavailable, so that the next attempt uses the next endpoint.
     fn retry_elsewhere(
         &self,
         method: &str,

@@ -48,7 +48,7 @@ pub(crate) async fn open(
     };
     match tls.connect(endpoint.host(), socket).await {
         Ok(stream) => Ok(Box::new(stream)),
-        // A timeout is not classified as a failed handshake, since a later attempt may well succeed.
+        // A timeout counts as an unreachable endpoint, not as a failed handshake.
         Err(error) if error.kind() == io::ErrorKind::TimedOut => Err(ConnectError::unreachable(
             "authentication handshake failed: i/o timeout",
         )),

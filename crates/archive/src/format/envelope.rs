@@ -7,7 +7,7 @@
 //! | 4, 4 | magic `0x184d2a51` of a skippable frame, and the size of the next four fields |
 //! | 8, 4 | magic `QUORARCH`, and the version, 1 |
 //! | 2, n | size of the object's name, and the name |
-//! | rest | metadata, which only a base has |
+//! | rest | metadata of a base, or of the late marks of a segment |
 //! | | one frame of zstd with the content |
 //! | 4, 4 | magic `0x184d2a52` of a skippable frame, and its size, 32 |
 //! | 32 | SHA-256 of all bytes before this frame |

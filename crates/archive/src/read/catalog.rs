@@ -331,8 +331,8 @@ impl TimelineCatalog {
             let pattern = format!("{}/bases/*", self.timeline.dir());
             return Err(Error::MissingBase(pattern));
         }
-        // A segment that begins within the chain proves no loss: it is from a second writer, whose earlier segments do
-        // not connect to a base.
+        // A segment that begins within the chain does not prove a loss: it is from a second writer, whose earlier
+        // segments do not connect to a base.
         if unreached.from.index > end_index {
             return Err(Error::MissingEntries {
                 timeline: self.timeline,

@@ -176,7 +176,7 @@ impl Catalog {
 
     /// Fails if the mark that follows `found` is from a wrong clock. The revision may have changed at any time before such a mark.
     fn check_clock_after(&self, chain: &Chain, found: Found, scope: Scope) -> Result<(), Error> {
-        // After a doubtful entry, the following marks are late, so the last mark of the chain is tested instead.
+        // After a doubtful entry, the next mark is late, so the last mark of the chain is tested instead.
         let next_ms = match found.is_doubtful {
             true => Some(chain.last_mark_ms()),
             false => found.next_ms,

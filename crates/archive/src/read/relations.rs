@@ -249,7 +249,7 @@ impl Line<'_> {
             let has_other_ended = is_other_stopped || self.running_time_ms() >= SILENCE_MS;
             return has_other_ended && !other.has_outlived(self);
         }
-        // An older timeline replaces a younger one only if a client has put a key in it after the younger one stopped.
+        // Otherwise, an older timeline replaces a younger one only if a client has put a key in it after the younger one stopped.
         self.catalog.has_seen(other.id) && is_other_stopped && put_ms >= other.last.end().time_ms
     }
 

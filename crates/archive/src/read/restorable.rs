@@ -48,8 +48,8 @@ impl Plan<'_> {
     /// base and the segments from there to the planned moment.
     ///
     /// Two kinds of bases have a different state than their position implies. A suspect base, whose writer had
-    /// diverged, is skipped if `refuses_suspects`. A base from before a salvage, which changes data outside the log, is
-    /// always skipped.
+    /// diverged, is skipped if `refuses_suspects`. A salvage changes data outside the log, so a base is also skipped if it
+    /// is no newer than the best base and has a different salvage mark.
     pub(crate) fn search<T>(
         &self,
         archive: &Archive,

@@ -58,7 +58,7 @@ pub(super) struct Checks {
     read_index: u64,
     /// Other timelines about which this one needs no further note.
     settled: BTreeSet<Timeline>,
-    /// True if all other timelines are in `settled`.
+    /// True if the newest other timelines, up to `TIMELINES_MAX`, are all in `settled`.
     are_settled: bool,
     /// Notes about other timelines at the last check.
     notes_of_others: Vec<Note>,

@@ -93,8 +93,9 @@ impl Election {
 
     /// Returns the duty of the member with the report `own`. `is_alone` is true if its cluster has no other member.
     ///
-    /// A writer continues until a better member is available. Any other member takes over once it has the best rank and
-    /// no healthy writer exists. This also drops the reports of silent members, and updates `defers`.
+    /// A writer continues until a better member is available. Any other member is a candidate if it has the best rank, has
+    /// a leader, does not defer, and no healthy writer exists. It takes over after `CANDIDACY_MS`, or at once if it is
+    /// alone. This also drops the reports of silent members, and updates `defers`.
     pub fn decide(&mut self, now_ms: u64, own: &Report, log: LogSpan, is_alone: bool) -> Duty {
         self.others
             .retain(|_, (at_ms, _)| now_ms.saturating_sub(*at_ms) < SILENCE_MS);

@@ -485,7 +485,7 @@ impl Writer {
         matches!(self.finding, Some((Finding::Unusable(_), _)))
     }
 
-    /// Abandons a timeline. The next takeover continues no existing timeline, and so begins a new one.
+    /// Abandons a timeline. The next takeover begins a new one, unless another writer has reported its timeline meanwhile.
     fn leave(&mut self, timeline: Timeline, reason: &'static str) {
         self.session = None;
         self.next_base = None;

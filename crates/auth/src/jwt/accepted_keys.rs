@@ -75,7 +75,7 @@ impl AcceptedKeys {
     }
 
     /// Returns the identity in a token that any accepted key has signed. If none has, returns the error from the check
-    /// with the current keys. A verified token is cached, so that its signature is checked only once.
+    /// with the current keys. The signature is not checked again while the token is in the cache of verified tokens.
     pub(crate) fn verify(&self, token: &str, now_ms: u64) -> Result<Identity, Error> {
         let unix_ms = self.unix_ms(now_ms);
         let keys = self.keys.read();

@@ -21,7 +21,7 @@ impl RedbFile {
         options: &Options,
     ) -> Result<(RedbFile, StateRow), Error> {
         let pages = PagedFile::create(disk, path, self.pages().identity())?;
-        // The copy will replace this file, so it takes over its path for error messages, its cache and its thresholds.
+        // The copy will replace this file, so it takes over its path, its cache and its thresholds.
         let pages = Arc::new(pages.with_path(self.pages().path()));
         let mut file = RedbFile::with_pages(pages, options)?;
         file.nodes = Arc::clone(&self.nodes);

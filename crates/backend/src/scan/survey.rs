@@ -95,7 +95,7 @@ impl Survey {
             };
             findings.push(Finding {
                 error,
-                // Only damage in one of etcd's tables keeps a member from starting. Other trees have no `table`.
+                // A damaged node counts as fatal only in one of etcd's tables. Other trees have no `table`.
                 is_fatal: node.table.is_some(),
                 keys: node.keys.clone(),
             });

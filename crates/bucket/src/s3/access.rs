@@ -56,8 +56,8 @@ struct CredentialClient {
 }
 
 /// Builds the access to a bucket from the settings and the environment. Credentials come from static keys, or else a
-/// web identity, or else the instance. `silence` is the timeout for dialing, and for a source of credentials to
-/// respond.
+/// web identity, or else the instance if the settings allow that. `silence` is the timeout for dialing, and for a
+/// source of credentials to respond.
 ///
 /// The outer error is an invalid setting. The inner one means that there are no credentials, and is returned by every later call.
 pub(super) fn read(

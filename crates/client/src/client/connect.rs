@@ -67,7 +67,7 @@ impl Client {
         let mut dials = JoinSet::new();
         loop {
             if let Some(at) = undialed.next() {
-                // The first endpoint of the list decides whether the others use TLS.
+                // The first endpoint of the list decides whether the others use TLS, except that `https` and `unixs` always do.
                 let endpoint =
                     Endpoint::parse(&endpoints[at]).following(&Endpoint::parse(&endpoints[0]));
                 let settings = self.settings.clone();

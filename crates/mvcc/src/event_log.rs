@@ -32,6 +32,9 @@ pub struct EventLog {
     holds: Arc<()>,
 }
 
+// Programs may rely on this auto trait, which the shared lock of the subscribers would remove.
+impl std::panic::UnwindSafe for EventLog {}
+
 /// Sign that a watcher waits for events. While it exists, the log drops events only to stay within its limits.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct LogHold(Arc<()>);

@@ -30,10 +30,6 @@ pub struct FileRead {
     outcome: Result<Outcome, Error>,
 }
 
-// They keep the hub unwind safe.
-impl std::panic::UnwindSafe for FileRead {}
-impl std::panic::RefUnwindSafe for FileRead {}
-
 #[derive(Debug)]
 enum Work {
     History(Position, HistoryRead),

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};
+use std::panic::{RefUnwindSafe, UnwindSafe};
 
 use bytes::Bytes;
 use quorate_random::SplitMix64;
@@ -103,6 +104,10 @@ pub struct WatchHub<H = Reader> {
     pub(super) closing_streams: VecDeque<StreamIndex>,
     random: SplitMix64,
 }
+
+// Programs may rely on these auto traits, which the locks that a hub shares with the log and its readers would remove.
+impl<H: UnwindSafe> UnwindSafe for WatchHub<H> {}
+impl<H: RefUnwindSafe> RefUnwindSafe for WatchHub<H> {}
 
 /// State of a hub, for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

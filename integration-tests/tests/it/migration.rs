@@ -3,6 +3,7 @@
 //! The recorded directories of etcd 3.4 to 3.7 need no etcd. The other tests use `QUORATE_REFERENCE_ETCD`, and the older
 //! releases in `QUORATE_REFERENCE_ETCD_3_6` and `QUORATE_REFERENCE_ETCD_3_5`.
 
+mod new_peer_urls;
 mod next_version;
 mod peer_certificates;
 
@@ -21,7 +22,7 @@ use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::{Binary, Ctl, ServerSetup};
 use tempfile::TempDir;
 
-use crate::launch::{new_member, quorate};
+use crate::launch::{new_member, quorate, with_args};
 use crate::machine::lock_machine;
 
 const MEMBERS: usize = 3;
@@ -45,6 +46,24 @@ fn ctl_at(setup: &ServerSetup, line: &str) -> String {
 
 fn data(command: &str, dir: &Path) -> String {
     all_output(Ctl::offline().args(["data", command]).arg(dir))
+}
+
+/// Starts the member with more arguments, and checks that it refuses for `reason` before it converts anything.
+fn assert_refused(setup: ServerSetup, args: &[String], reason: &str) -> ServerSetup {
+    let setup = with_args(setup, args);
+    let names = || {
+        ["member/snap", "member/wal"].map(|dir| {
+            let entries = fs::read_dir(setup.data_dir().join(dir)).unwrap();
+            let mut names: Vec<_> = entries.map(|entry| entry.unwrap().file_name()).collect();
+            names.sort();
+            names
+        })
+    };
+    let before = names();
+    let (status, log) = setup.start_refused().unwrap();
+    assert!(status.code() == Some(1) && log.contains(reason), "{log}");
+    assert_eq!(names(), before);
+    setup
 }
 
 fn setup_on(binary: &Binary, dir: &Path) -> ServerSetup {

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use prost::Message as _;
 use quorate_backend::Backend;
 use quorate_core::{
-    Applier, ApplySettings, Cluster, CommittedEntry, Lineage, LineageSummary, Origin, backend_path,
+    Applier, ApplySettings, Cluster, ClusterMember, CommittedEntry, Lineage, LineageSummary,
+    Origin, backend_path,
 };
 use quorate_disk::{CopyOnWriteDisk, Disk, OpenMode};
 use quorate_proto::raftpb::{ConfChange, ConfChangeType};
@@ -34,6 +35,16 @@ pub struct Peer {
     pub urls: Vec<String>,
     /// True if it does not vote.
     pub is_learner: bool,
+}
+
+impl Peer {
+    pub(crate) fn of(member: &ClusterMember) -> Self {
+        Self {
+            name: member.name.clone(),
+            urls: member.peer_urls.clone(),
+            is_learner: member.is_learner,
+        }
+    }
 }
 
 impl DataCopy {
@@ -396,12 +407,7 @@ fn origin_of(backend: Option<&Backend>, mark: SnapshotMark) -> Option<Origin> {
 /// Returns the members that the database lists, by id; none if they cannot be read.
 fn members_of(backend: &Backend) -> BTreeMap<u64, Peer> {
     let cluster = Cluster::restore(backend, usize::MAX).unwrap_or_default();
-    let peer = |member: &quorate_core::ClusterMember| Peer {
-        name: member.name.clone(),
-        urls: member.peer_urls.clone(),
-        is_learner: member.is_learner,
-    };
-    cluster.members().map(|m| (m.id, peer(m))).collect()
+    cluster.members().map(|m| (m.id, Peer::of(m))).collect()
 }
 
 /// Applies an entry to `members` if it is a configuration change, without checking whether the cluster has rejected it.

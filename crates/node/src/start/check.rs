@@ -123,7 +123,9 @@ impl Check {
                     return cause.map_or(Ok(()), Err);
                 }
                 Step::Refuse(error) => return Err(error),
-                Step::Convert => return self.take_over(ctx, dir, decision.start, is_in_use),
+                Step::Convert => {
+                    return self.take_over(ctx, dir, &machine, decision.start, is_in_use);
+                }
                 Step::Open(_) if facts.content != Content::Empty => {
                     self.open(dir, ctx, &decision, &facts).err()
                 }
@@ -239,11 +241,13 @@ impl Check {
         &mut self,
         ctx: StartContext<'_>,
         dir: &DataDir,
+        machine: &StartMachine,
         start: Start,
         is_in_use: bool,
     ) -> Result<(), StartError> {
         let options = bootstrap_options(ctx.config, ctx.budgets, start);
-        let check = || etcd_files::check(&**dir.disk(), &options, ctx.config);
+        let check_flags = machine.conversion_check();
+        let check = || etcd_files::check(&**dir.disk(), &options, ctx.config, &check_flags);
         let reads = if is_in_use { LIVE_READS } else { 1 };
         let mut checked = check();
         for _ in 1..reads {

@@ -1,14 +1,15 @@
 //! The settings that a start decides by.
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use quorate_core::ClusterMember;
 use quorate_net::ms;
 
 use super::{Initial, Plan, mounts};
 use crate::config::{self, Config, InitialClusterConfig, PeerUrlsByName, url_texts};
 use crate::data_dir::bootstrap::{self, Start};
-use crate::data_dir::{Facts, Moved, Peer, SNAP_DIR};
+use crate::data_dir::{DataCopy, Facts, Moved, Peer, SNAP_DIR};
 use crate::error::StartError;
 use crate::start::initial_cluster::new_cluster;
 
@@ -192,12 +193,42 @@ impl Flags {
         Some(others.map(|(_, urls)| urls.clone()).collect())
     }
 
+    /// Returns the reason why a plan must not run with `--update-peer-urls`, judged by the members in `facts`.
+    pub(super) fn reason_not_to_move(&self, facts: &Facts, plan: Plan) -> Option<String> {
+        let no_copy = DataCopy::default();
+        let copy = facts.copy.as_ref().unwrap_or(&no_copy);
+        self.reason_against_move(facts, plan, copy.summary.member_id, &copy.members)
+    }
+
+    /// Checks `--update-peer-urls` against the `members` in a directory of etcd, of which `facts` know nothing yet.
+    ///
+    /// # Errors
+    /// The reason for which the start would be refused after the conversion.
+    pub(super) fn check_move_from_etcd(
+        &self,
+        facts: &Facts,
+        own_id: u64,
+        members: &[ClusterMember],
+    ) -> Result<(), String> {
+        let members = members.iter().map(|m| (m.id, Peer::of(m))).collect();
+        match self.reason_against_move(facts, Plan::TakeOver, own_id, &members) {
+            Some(reason) => Err(reason),
+            None => Ok(()),
+        }
+    }
+
     /// Returns the reason why a plan must not run with `--update-peer-urls`: it would bootstrap a new cluster, the data
     /// belongs to another member, or the flags have inconsistent or old addresses. Returns `None` without that flag,
     /// and once the move is complete, unless the flags have yet another address for this member.
-    pub(super) fn reason_not_to_move(&self, facts: &Facts, plan: Plan) -> Option<String> {
+    fn reason_against_move(
+        &self,
+        facts: &Facts,
+        plan: Plan,
+        own_id: u64,
+        stored_members: &BTreeMap<u64, Peer>,
+    ) -> Option<String> {
         let listed = self.new_peer_urls.as_ref()?;
-        let stored = stored_owner(facts);
+        let stored = stored_members.get(&own_id);
         let has_new_address =
             stored.is_some_and(|own| self.peer_urls.iter().any(|url| !own.urls.contains(url)));
         if self.finished_move(facts).is_some() && !has_new_address {
@@ -223,7 +254,7 @@ impl Flags {
         if has_begun || !has_new_address {
             return None;
         }
-        let unmoved = self.member_listed_at_stored_url(facts, listed)?;
+        let unmoved = self.member_listed_at_stored_url(stored_members, listed)?;
         Some(format!(
             "--initial-cluster still has the old address of {unmoved:?}, which may belong to the cluster that this one was copied \
              from; list a new address, or leave that member out"
@@ -233,15 +264,15 @@ impl Flags {
     /// Returns the name of another member that is listed with one of its stored URLs.
     fn member_listed_at_stored_url<'a>(
         &self,
-        facts: &'a Facts,
+        stored_members: &'a BTreeMap<u64, Peer>,
         listed: &PeerUrlsByName,
     ) -> Option<&'a str> {
         let is_unmoved = |peer: &&Peer| {
             let urls = listed.get(&peer.name);
             urls.is_some_and(|urls| urls.iter().any(|url| peer.urls.contains(url)))
         };
-        let members = facts.copy.as_ref()?.members.values();
-        let unmoved = members
+        let unmoved = stored_members
+            .values()
             .filter(|peer| peer.name != self.name)
             .find(is_unmoved)?;
         Some(&unmoved.name)
@@ -282,10 +313,4 @@ impl Flags {
             .and_then(|value| value.strip_prefix(name));
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(':'))
     }
-}
-
-/// Returns the owner of a data directory, as its files list it.
-fn stored_owner(facts: &Facts) -> Option<&Peer> {
-    let copy = facts.copy.as_ref()?;
-    copy.members.get(&copy.summary.member_id)
 }

@@ -11,6 +11,7 @@ use super::rejoin::{self, Admission};
 use super::repair::{self, RepairError};
 use super::step::{Inquiry, Step};
 use super::{Answer, Decision, Flags, LastFailure, Now, Plan, Planner, Refusal};
+use crate::data_dir::bootstrap::etcd_files::MemberCheck;
 use crate::data_dir::bootstrap::{self, Opened, Start, etcd_files};
 use crate::data_dir::force_new_cluster::{PLACEHOLDER_PEER_URL, update_peer_urls};
 use crate::data_dir::{Content, DataDir, Facts, Fault, recovery, store_loss};
@@ -299,6 +300,13 @@ impl StartMachine {
             }
         };
         (step, result)
+    }
+
+    /// Returns the check of the flags that a [`Step::Convert`] must pass before it changes etcd's files.
+    pub(super) fn conversion_check(&self) -> Box<MemberCheck<'static>> {
+        let flags = self.flags.clone();
+        let facts = self.facts.clone();
+        Box::new(move |own_id, members| flags.check_move_from_etcd(&facts, own_id, members))
     }
 
     /// Carries out a [`Step::Convert`]: releases the lock, because `convert` replaces the files, and runs it.

@@ -1,13 +1,12 @@
 //! A member whose peer certificate cannot work leaves the directory of etcd as it is.
 
-use std::fs;
 use std::net::TcpListener;
 
 use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::{ServerSetup, TlsFiles};
 use rcgen::{CertificateParams, date_time_ymd};
 
-use super::{ctl_at, data};
+use super::{assert_refused, ctl_at, data};
 use crate::assertions::assert_has;
 use crate::launch::{members, quorate, start_all, with_args};
 use crate::tls::Secured;
@@ -22,24 +21,6 @@ fn cluster(files: [&TlsFiles; 2]) -> [ServerSetup; 2] {
     }
     data("to-etcd", &setups[0].data_dir());
     setups
-}
-
-/// Starts the member with more arguments, and checks that it refuses for `reason` before it converts anything.
-fn assert_refused(setup: ServerSetup, args: &[String], reason: &str) -> ServerSetup {
-    let setup = with_args(setup, args);
-    let names = || {
-        ["member/snap", "member/wal"].map(|dir| {
-            let entries = fs::read_dir(setup.data_dir().join(dir)).unwrap();
-            let mut names: Vec<_> = entries.map(|entry| entry.unwrap().file_name()).collect();
-            names.sort();
-            names
-        })
-    };
-    let before = names();
-    let (status, log) = setup.start_refused().unwrap();
-    assert!(status.code() == Some(1) && log.contains(reason), "{log}");
-    assert_eq!(names(), before);
-    setup
 }
 
 #[test]

@@ -20,6 +20,9 @@ use crate::config::{Config, GoDuration};
 /// Shortest time between two lines about the progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Check of the id of etcd's member and of the members of its cluster. An error is the reason not to convert.
+pub(crate) type MemberCheck<'a> = dyn Fn(u64, &[ClusterMember]) -> Result<(), String> + 'a;
+
 pub(crate) fn directories(options: &Options) -> Directories {
     Directories::new(&options.data_dir, options.wal_dir.as_deref())
 }
@@ -41,19 +44,24 @@ pub(crate) fn check(
     disk: &dyn Disk,
     options: &Options,
     config: &Config,
+    check_flags: &MemberCheck<'_>,
 ) -> Result<Option<(MemberState, u64)>, Error> {
-    let check = |own_id, members: &[ClusterMember]| peer_check::check(config, own_id, members);
+    let check = |own_id, members: &[ClusterMember]| {
+        check_flags(own_id, members)?;
+        peer_check::check(config, own_id, members)
+    };
     let dirs = directories(options);
     let conversion = conversion_options(options, config);
     check_take_over(disk, &dirs, &conversion, &check).map_err(Error::TakeOver)
 }
 
-/// Converts the data directory if it belongs to etcd, and logs the progress. Fails without converting it if the member
-/// would not be able to use TLS with the other members.
+/// Converts the data directory if it belongs to etcd, and logs the progress. Fails without converting it if
+/// `check_flags` fails, or if the member would not be able to use TLS with the other members.
 pub(crate) fn take_over(
     disk: &Arc<dyn Disk>,
     options: &Options,
     config: &Config,
+    check_flags: &MemberCheck<'_>,
 ) -> Result<(), Error> {
     let conversion = conversion_options(options, config);
     let data_dir = options.data_dir.display();
@@ -80,7 +88,10 @@ pub(crate) fn take_over(
         _ => {}
     };
     let dirs = directories(options);
-    let check = |own_id, members: &[ClusterMember]| peer_check::check(config, own_id, members);
+    let check = |own_id, members: &[ClusterMember]| {
+        check_flags(own_id, members)?;
+        peer_check::check(config, own_id, members)
+    };
     let result = take_over_if(disk, &dirs, &conversion, &mut log_progress, &check);
     if let Some(taken) = result.map_err(Error::TakeOver)? {
         log_warnings(&taken);

@@ -114,9 +114,10 @@ impl Round<'_> {
         let options = bootstrap_options(config, self.ctx.budgets, start);
         // The new files are synced even with `--unsafe-no-fsync`.
         let disk: Arc<dyn Disk> = self.disk.clone();
+        let check_flags = self.starter.machine.conversion_check();
         let step = self.starter.machine.convert(&mut self.dir, |dir| {
             when_unused(dir, waits, |_| {
-                etcd_files::take_over(&disk, &options, config)
+                etcd_files::take_over(&disk, &options, config, &check_flags)
             })
         })?;
         when_unused(&mut self.dir, waits, DataDir::lock)

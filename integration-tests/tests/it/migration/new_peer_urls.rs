@@ -1,0 +1,49 @@
+//! A move with `--update-peer-urls` that is refused leaves the directory of etcd as it is.
+
+use quorate_integration_tests::ServerSetup;
+
+use super::{assert_refused, ctl_at, data};
+use crate::launch::{members, quorate, start_all, with_args};
+
+/// Returns the arguments that move the member `name` to `own_url`. The other member of its cluster is `m1`.
+fn move_args(name: &str, own_url: &str, other_url: &str) -> [String; 5] {
+    [
+        "--update-peer-urls".to_owned(),
+        format!("--name={name}"),
+        format!("--listen-peer-urls={own_url}"),
+        format!("--initial-advertise-peer-urls={own_url}"),
+        format!("--initial-cluster={name}={own_url},m1={other_url}"),
+    ]
+}
+
+#[test]
+fn mistaken_move_is_refused_before_the_conversion() {
+    let setups: [ServerSetup; 2] = members(&quorate(), "http", |_| Vec::new());
+    let mut servers = start_all(&setups);
+    ctl_at(&setups[0], "put key value");
+    for server in &mut servers {
+        server.terminate().unwrap();
+    }
+    let [mut first, second] = setups;
+    data("to-etcd", &first.data_dir());
+    let new_places = [(); 2].map(|()| ServerSetup::new(&quorate()).unwrap());
+    let [first_url, second_url] = new_places.each_ref().map(ServerSetup::peer_url);
+
+    for (name, other_url, reason) in [
+        ("typo", &second_url, "finds members by name"),
+        ("m0", &second.peer_url(), "still has the old address"),
+    ] {
+        first = assert_refused(first, &move_args(name, &first_url, other_url), reason);
+    }
+
+    let first = with_args(first, &move_args("m0", &first_url, &second_url));
+    let second_args = [
+        "--update-peer-urls".to_owned(),
+        format!("--listen-peer-urls={second_url}"),
+        format!("--initial-advertise-peer-urls={second_url}"),
+        format!("--initial-cluster=m0={first_url},m1={second_url}"),
+    ];
+    let setups = [first, with_args(second, &second_args)];
+    let _servers = start_all(&setups);
+    assert_eq!(ctl_at(&setups[0], "get key"), "key\nvalue\n");
+}

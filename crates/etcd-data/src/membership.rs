@@ -43,6 +43,10 @@ struct ClusterRequest {
 }
 
 impl Change {
+    pub(crate) fn removes_member(&self) -> bool {
+        matches!(self, Self::Members(change) if change.r#type() == ConfChangeType::ConfChangeRemoveNode)
+    }
+
     /// Decodes an entry that changes the members or the cluster version, or writes a v2 key; `None` for any other
     /// entry.
     pub(crate) fn of(entry: &Entry) -> Option<Self> {

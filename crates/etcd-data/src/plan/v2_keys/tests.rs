@@ -196,3 +196,20 @@ fn check_sees_members_that_are_not_applied_yet_and_its_refusal_changes_nothing()
     assert!(matches!(result, Err(Error::Refused(reason)) if reason == "a of 2"));
     assert_eq!(names(), before);
 }
+
+#[test]
+fn check_sees_a_member_until_its_removal_is_committed() {
+    let remove = || change_member(ConfChangeType::ConfChangeRemoveNode, 0xb);
+    for (entries, expected) in [
+        (vec![add_member(0xb), remove()], "2"),
+        (vec![add_member(0xb), remove(), put("/1/a", "1")], "1"),
+    ] {
+        let etcd = member(&entries, Rows::new());
+        let disk: Arc<dyn Disk> = Arc::new(etcd.disk.clone());
+        let options = Options::default();
+        let result = take_over_if(&disk, &etcd.dirs, &options, &mut |_| {}, &|_, all| {
+            Err(all.len().to_string())
+        });
+        assert!(matches!(result, Err(Error::Refused(count)) if count == expected));
+    }
+}

@@ -113,8 +113,10 @@ pub fn take_over(
     take_over_if(disk, dirs, options, progress, &|_, _| Ok(()))
 }
 
-/// Decides whether a member is converted. It gets the member's id, and the members at the end of its log.
-type Check<'a> = dyn Fn(u64, &[ClusterMember]) -> Result<(), String> + 'a;
+/// Decides whether a member is converted. It gets the member's id, and the members at the end of its log. An error is the reason
+/// not to convert it.
+#[doc(hidden)]
+pub type MemberCheck<'a> = dyn Fn(u64, &[ClusterMember]) -> Result<(), String> + 'a;
 
 /// Converts a directory as [`take_over`] does, if `check` passes. That is called before the conversion writes anything.
 ///
@@ -129,7 +131,7 @@ pub fn take_over_if(
     dirs: &Directories,
     options: &Options,
     progress: &mut dyn FnMut(Progress<'_>),
-    check: &Check<'_>,
+    check: &MemberCheck<'_>,
 ) -> Result<Option<TakeOver>, Error> {
     if dirs.lacks_link(&**disk)? {
         let _locks = dirs.lock_existing(&**disk, OpenMode::ReadWrite)?;
@@ -213,7 +215,7 @@ pub fn check_take_over(
     disk: &dyn Disk,
     dirs: &Directories,
     options: &Options,
-    check: &Check<'_>,
+    check: &MemberCheck<'_>,
 ) -> Result<Option<(MemberState, u64)>, Error> {
     // This fails if the directory has two databases that do not belong together.
     dirs.find_database(disk)?;

@@ -84,9 +84,9 @@ pub use directories::{Directories, Format};
 pub use error::Error;
 #[doc(hidden)]
 pub use export_log::export_log;
-pub use from_etcd::{NewCluster, Options, Progress, TakeOver, take_over, take_over_if};
 #[doc(hidden)]
-pub use from_etcd::{check_take_over, is_in_use, needs_take_over};
+pub use from_etcd::{MemberCheck, check_take_over, is_in_use, needs_take_over};
+pub use from_etcd::{NewCluster, Options, Progress, TakeOver, take_over, take_over_if};
 pub use inspect::{Inspection, StartAction, inspect};
 pub use kept_files::{KeptFiles, drop_etcd_files, kept_files};
 pub use log_reader::TornWrite;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use quorate_core::{ClusterMember, LOSS_ADVICE, Lineage};
 use quorate_disk::Disk;
+use quorate_etcd_data::MemberCheck;
 use quorate_shadow::Record;
 use quorate_wal::Identity;
 
@@ -11,7 +12,6 @@ use super::rejoin::{self, Admission};
 use super::repair::{self, RepairError};
 use super::step::{Inquiry, Step};
 use super::{Answer, Decision, Flags, LastFailure, Now, Plan, Planner, Refusal};
-use crate::data_dir::bootstrap::etcd_files::MemberCheck;
 use crate::data_dir::bootstrap::{self, Opened, Start, etcd_files};
 use crate::data_dir::force_new_cluster::{PLACEHOLDER_PEER_URL, update_peer_urls};
 use crate::data_dir::{Content, DataDir, Facts, Fault, recovery, store_loss};

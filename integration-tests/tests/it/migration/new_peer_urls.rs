@@ -1,8 +1,11 @@
 //! A move with `--update-peer-urls` that is refused leaves the directory of etcd as it is.
 
+use std::process::Command;
+
 use quorate_integration_tests::ServerSetup;
 
 use super::{assert_refused, ctl_at, data};
+use crate::assertions::assert_has;
 use crate::launch::{members, quorate, start_all, with_args};
 
 /// Returns the arguments that move the member `name` to `own_url`. The other member of its cluster is `m1`.
@@ -33,7 +36,17 @@ fn mistaken_move_is_refused_before_the_conversion() {
         ("typo", &second_url, "finds members by name"),
         ("m0", &second.peer_url(), "still has the old address"),
     ] {
-        first = assert_refused(first, &move_args(name, &first_url, other_url), reason);
+        let args = move_args(name, &first_url, other_url);
+        first = assert_refused(first, &args, reason);
+        let mut check = Command::new(quorate().path());
+        check.arg("--check").args(&args);
+        let output = check
+            .arg("--data-dir")
+            .arg(first.data_dir())
+            .output()
+            .unwrap();
+        let report = String::from_utf8_lossy(&output.stdout);
+        assert_has(&report, &["The member would not start", reason]);
     }
 
     let first = with_args(first, &move_args("m0", &first_url, &second_url));

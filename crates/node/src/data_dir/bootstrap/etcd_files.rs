@@ -5,10 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_core::{ClusterMember, humanized};
+use quorate_core::humanized;
 use quorate_disk::Disk;
 use quorate_etcd_data::{
-    Directories, Format, MemberState, NewCluster, Progress, TakeOver, check_take_over,
+    Directories, Format, MemberCheck, MemberState, NewCluster, Progress, TakeOver, check_take_over,
     drop_etcd_files, kept_files, take_over_if,
 };
 use quorate_net::unix_time_ns;
@@ -19,9 +19,6 @@ use crate::config::{Config, GoDuration};
 
 /// Shortest time between two lines about the progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Check of the id of etcd's member and of the members of its cluster. An error is the reason not to convert.
-pub(crate) type MemberCheck<'a> = dyn Fn(u64, &[ClusterMember]) -> Result<(), String> + 'a;
 
 pub(crate) fn directories(options: &Options) -> Directories {
     Directories::new(&options.data_dir, options.wal_dir.as_deref())
@@ -38,6 +35,17 @@ fn conversion_options(options: &Options, config: &Config) -> quorate_etcd_data::
     conversion
 }
 
+/// Returns a check that runs `check_flags`, and then tests TLS with the other members.
+fn with_peer_check<'a>(
+    check_flags: &'a MemberCheck<'_>,
+    config: &'a Config,
+) -> Box<MemberCheck<'a>> {
+    Box::new(|own_id, members| {
+        check_flags(own_id, members)?;
+        peer_check::check(config, own_id, members)
+    })
+}
+
 /// Runs the checks of [`take_over`] that need no lock. Returns the state of etcd's member and the free space that the
 /// conversion needs, in bytes; `None` if there is no member to convert.
 pub(crate) fn check(
@@ -46,10 +54,7 @@ pub(crate) fn check(
     config: &Config,
     check_flags: &MemberCheck<'_>,
 ) -> Result<Option<(MemberState, u64)>, Error> {
-    let check = |own_id, members: &[ClusterMember]| {
-        check_flags(own_id, members)?;
-        peer_check::check(config, own_id, members)
-    };
+    let check = with_peer_check(check_flags, config);
     let dirs = directories(options);
     let conversion = conversion_options(options, config);
     check_take_over(disk, &dirs, &conversion, &check).map_err(Error::TakeOver)
@@ -88,10 +93,7 @@ pub(crate) fn take_over(
         _ => {}
     };
     let dirs = directories(options);
-    let check = |own_id, members: &[ClusterMember]| {
-        check_flags(own_id, members)?;
-        peer_check::check(config, own_id, members)
-    };
+    let check = with_peer_check(check_flags, config);
     let result = take_over_if(disk, &dirs, &conversion, &mut log_progress, &check);
     if let Some(taken) = result.map_err(Error::TakeOver)? {
         log_warnings(&taken);

@@ -18,6 +18,9 @@ pub(crate) fn run(config: &Config, logger: &Logger) -> ExitCode {
         ..Check::default()
     });
     check.unchecked.push("whether the ports are free");
+    if config.insight().audit.is_some() {
+        check.unchecked.push("whether the audit log can be opened");
+    }
     let mut lines = check.lines;
     if let Some(file) = &config.limits().file
         && let Ok(warnings) = quorate_node::check_extras(config)

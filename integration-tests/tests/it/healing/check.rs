@@ -21,6 +21,10 @@ fn check_prints_the_plan_and_changes_nothing() {
     let (code, text) = check(&mut site, &[]);
     assert_has(&text, &["Plan: bootstrap the cluster", "Not checked: "]);
     assert!(code == Some(0) && !site.data_dir(0).exists());
+    let audit_log = format!("--audit-log={}", site.data_dir(0).display());
+    let (_, text) = check(&mut site, &[&audit_log]);
+    assert_has(&text, &["whether the audit log can be opened"]);
+    assert!(!site.data_dir(0).exists());
 
     site.serve(&ALL, &[]);
     site.put(0, "real");

@@ -262,7 +262,7 @@ impl Member {
         if is_in_line == Some(false) {
             let is_outvoted = led_since_ms.is_some_and(|since_ms| now_ms >= since_ms + OUTVOTED_MS);
             self.handle_other_lineage(summary, is_outvoted, !was_foreign);
-        } else if self.is_leader() {
+        } else if self.is_leader() && !self.is_suspended() {
             // The peer may have just started, and cannot serve before it knows the leader. So heartbeats are sent at
             // once.
             self.node.ping();

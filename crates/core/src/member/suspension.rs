@@ -8,7 +8,9 @@
 //! | a linearizable read, a lease renewal or a login | is served if the member is the only voter, and otherwise refused |
 //! | a Raft message | is dropped, so the member neither votes nor acknowledges |
 //! | a tick | ends the requests that wait too long, and flushes, so that a copy of the open database is complete |
-//! | a message of a leader, after [`Member::leader_proof_ms`] | ends the member, because a quorum has the data without it |
+//! | heartbeats without a gap for [`Member::leader_proof_ms`] | end the member, because a quorum has the data without it |
+use std::ops::RangeInclusive;
+
 use quorate_proto::MemberId;
 use quorate_proto::raftpb::{Message, MessageType};
 
@@ -21,8 +23,21 @@ const DETECTION_MS_MAX: u64 = 2_000;
 
 /// The state of a suspended member.
 pub(super) struct Suspension {
-    since_ms: u64,
     cause: String,
+    /// Times of the first and the last heartbeat in the latest series without a gap.
+    heartbeats_ms: Option<RangeInclusive<u64>>,
+}
+
+impl Suspension {
+    /// Records a heartbeat, and returns the duration of its series. A silence of `gap_ms` begins a new series.
+    fn record_heartbeat(&mut self, now_ms: u64, gap_ms: u64) -> u64 {
+        let first_ms = match &self.heartbeats_ms {
+            Some(series) if now_ms < series.end() + gap_ms => *series.start(),
+            _ => now_ms,
+        };
+        self.heartbeats_ms = Some(first_ms..=now_ms);
+        now_ms - first_ms
+    }
 }
 
 #[doc(hidden)]
@@ -36,8 +51,8 @@ impl Member {
         self.transfer_leadership_for_stop();
         self.shared_status.set_suspension(Some(cause.clone()));
         self.suspension = Some(Suspension {
-            since_ms: self.now_ms,
             cause,
+            heartbeats_ms: None,
         });
         self.update_raft_status();
     }
@@ -95,12 +110,14 @@ impl Member {
     /// Returns true if a message must be dropped, because this member is suspended. Ends the member if the message shows that the
     /// cluster works without it.
     pub(super) fn drop_if_suspended(&mut self, message: &Message) -> bool {
-        let Some(suspension) = &self.suspension else {
+        let proof_ms = self.leader_proof_ms();
+        let gap_ms = self.config.election_timeout_ms();
+        let Some(suspension) = &mut self.suspension else {
             return false;
         };
         let is_of_leader =
             message.r#type() == MessageType::MsgHeartbeat && message.term() >= self.node.raft.term;
-        if is_of_leader && self.now_ms >= suspension.since_ms + self.leader_proof_ms() {
+        if is_of_leader && suspension.record_heartbeat(self.now_ms, gap_ms) >= proof_ms {
             let why = format!(
                 "{}; the other members continue without this one",
                 suspension.cause
@@ -110,8 +127,9 @@ impl Member {
         true
     }
 
-    /// Returns the time after which a leader has proven a quorum without this member, and without others that lost their files at
-    /// the same moment. A leader without a quorum steps down within two election timeouts.
+    /// Returns the time for which a leader must send heartbeats to prove a quorum without this member, and without others that lost
+    /// their files at the same moment. A leader without a quorum steps down within two election timeouts, but only while it runs. So
+    /// the time in which it was silent does not count: it may have been paused or suspended.
     fn leader_proof_ms(&self) -> u64 {
         DETECTION_MS_MAX + 2 * self.config.election_timeout_ms()
     }

@@ -115,6 +115,12 @@ fn leader_sends_a_heartbeat_to_a_peer_that_introduces_itself() {
     leader.member.handle_history_summary(&summary);
     let is_heartbeat = |m: &Message| m.r#type() == MessageType::MsgHeartbeat && m.to() == OTHER;
     assert!(leader.take_sent().iter().any(is_heartbeat));
+
+    // Other suspended members would take the heartbeats of a suspended leader for those of a working one.
+    leader.member.suspend("the WAL is gone".to_owned());
+    leader.take_sent();
+    leader.member.handle_history_summary(&summary);
+    assert!(!leader.take_sent().iter().any(is_heartbeat));
 }
 
 #[test]

@@ -23,3 +23,4 @@ mod quota;
 mod removal;
 mod renamed;
 mod response_limits;
+mod suspension;

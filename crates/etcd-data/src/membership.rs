@@ -43,10 +43,6 @@ struct ClusterRequest {
 }
 
 impl Change {
-    pub(crate) fn removes_member(&self) -> bool {
-        matches!(self, Self::Members(change) if change.r#type() == ConfChangeType::ConfChangeRemoveNode)
-    }
-
     /// Decodes an entry that changes the members or the cluster version, or writes a v2 key; `None` for any other
     /// entry.
     pub(crate) fn of(entry: &Entry) -> Option<Self> {
@@ -243,6 +239,19 @@ impl Membership {
                 client_urls: context.client_urls.unwrap_or_default(),
             };
             self.members.insert(id, member);
+        }
+    }
+
+    /// Adds the members and the peer URLs of `other` that are missing here.
+    pub(crate) fn include(&mut self, other: Self) {
+        for (id, member) in other.members {
+            let urls = member.peer_urls.clone();
+            let known = &mut self.members.entry(id).or_insert(member).peer_urls;
+            for url in urls {
+                if !known.contains(&url) {
+                    known.push(url);
+                }
+            }
         }
     }
 

@@ -217,7 +217,7 @@ impl Plan {
     }
 
     /// Returns the members that the cluster has once all entries of the log are applied, including uncommitted ones.
-    /// A member whose removal is not known to be committed stays, as it does when the converted member starts.
+    /// An uncommitted entry may never take effect, so the members and the peer URLs that it would remove stay.
     pub(crate) fn final_members(&self, disk: &dyn Disk) -> Result<Vec<ClusterMember>, Error> {
         let stored = &self.database.summary.membership;
         let mut membership = self.membership.as_ref().unwrap_or(stored).clone();
@@ -225,11 +225,12 @@ impl Plan {
             let (_, unapplied) = log.split_after(self.applied.index);
             let conf_changes = unapplied.iter().filter(|entry| entry.is_conf_change);
             log.visit(disk, conf_changes, |entry| {
-                let is_committed = entry.index <= log.hard_state.commit;
-                if let Some(change) = Change::of(&entry)
-                    && (is_committed || !change.removes_member())
-                {
+                let before = membership.clone();
+                if let Some(change) = Change::of(&entry) {
                     membership.apply(change, stored);
+                }
+                if entry.index > log.hard_state.commit {
+                    membership.include(before);
                 }
                 Ok(())
             })?;

@@ -33,15 +33,23 @@ pub struct Peer {
     pub name: String,
     /// Its peer URLs.
     pub urls: Vec<String>,
+    /// Its earlier peer URLs, if their update is not known to be committed. It may still have them.
+    pub earlier_urls: Vec<String>,
     /// True if it does not vote.
     pub is_learner: bool,
 }
 
 impl Peer {
+    /// Returns true if `url` is one of its current or earlier peer URLs.
+    pub(crate) fn may_have_url(&self, url: &String) -> bool {
+        self.urls.contains(url) || self.earlier_urls.contains(url)
+    }
+
     pub(crate) fn of(member: &ClusterMember) -> Self {
         Self {
             name: member.name.clone(),
             urls: member.peer_urls.clone(),
+            earlier_urls: Vec::new(),
             is_learner: member.is_learner,
         }
     }
@@ -434,6 +442,9 @@ fn apply_member_change(members: &mut BTreeMap<u64, Peer>, entry: &Entry, is_comm
         name: String,
     }
     if let Ok(Context { peer_urls, name }) = serde_json::from_slice(change.context()) {
+        if !is_committed {
+            peer.earlier_urls.append(&mut peer.urls);
+        }
         peer.urls = peer_urls;
         if !name.is_empty() {
             peer.name = name;
@@ -441,5 +452,37 @@ fn apply_member_change(members: &mut BTreeMap<u64, Peer>, entry: &Entry, is_comm
     }
     if change.r#type() != ConfChangeType::ConfChangeUpdateNode {
         peer.is_learner = change.r#type() == ConfChangeType::ConfChangeAddLearnerNode;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn member_may_have_its_old_url_until_the_update_is_committed() {
+        let update = ConfChange {
+            r#type: Some(ConfChangeType::ConfChangeUpdateNode.into()),
+            node_id: Some(1),
+            context: Some(r#"{"peerURLs":["http://new:1"]}"#.into()),
+            id: None,
+        };
+        let entry = Entry {
+            term: 1,
+            index: 1,
+            kind: CONF_CHANGE,
+            data: update.encode_to_vec().into(),
+        };
+        let old_url = "http://old:1".to_owned();
+        for is_committed in [false, true] {
+            let peer = Peer {
+                urls: vec![old_url.clone()],
+                ..Peer::default()
+            };
+            let mut members = BTreeMap::from([(1, peer)]);
+            apply_member_change(&mut members, &entry, is_committed);
+            assert_eq!(members[&1].urls, ["http://new:1"]);
+            assert_eq!(members[&1].may_have_url(&old_url), !is_committed);
+        }
     }
 }

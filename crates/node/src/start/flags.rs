@@ -197,7 +197,7 @@ impl Flags {
     pub(super) fn reason_not_to_move(&self, facts: &Facts, plan: Plan) -> Option<String> {
         let no_copy = DataCopy::default();
         let copy = facts.copy.as_ref().unwrap_or(&no_copy);
-        self.reason_against_move(facts, plan, copy.summary.member_id, &copy.members)
+        self.find_mistake_in_move(facts, plan, copy.summary.member_id, &copy.members)
     }
 
     /// Checks `--update-peer-urls` against the `members` in a directory of etcd, of which `facts` know nothing yet.
@@ -211,7 +211,7 @@ impl Flags {
         members: &[ClusterMember],
     ) -> Result<(), String> {
         let members = members.iter().map(|m| (m.id, Peer::of(m))).collect();
-        match self.reason_against_move(facts, Plan::TakeOver, own_id, &members) {
+        match self.find_mistake_in_move(facts, Plan::TakeOver, own_id, &members) {
             Some(reason) => Err(reason),
             None => Ok(()),
         }
@@ -220,7 +220,7 @@ impl Flags {
     /// Returns the reason why a plan must not run with `--update-peer-urls`: it would bootstrap a new cluster, the data
     /// belongs to another member, or the flags have inconsistent or old addresses. Returns `None` without that flag,
     /// and once the move is complete, unless the flags have yet another address for this member.
-    fn reason_against_move(
+    fn find_mistake_in_move(
         &self,
         facts: &Facts,
         plan: Plan,
@@ -230,7 +230,7 @@ impl Flags {
         let listed = self.new_peer_urls.as_ref()?;
         let stored = stored_members.get(&own_id);
         let has_new_address =
-            stored.is_some_and(|own| self.peer_urls.iter().any(|url| !own.urls.contains(url)));
+            stored.is_some_and(|own| self.peer_urls.iter().any(|url| !own.may_have_url(url)));
         if self.finished_move(facts).is_some() && !has_new_address {
             return None;
         }
@@ -269,7 +269,7 @@ impl Flags {
     ) -> Option<&'a str> {
         let is_unmoved = |peer: &&Peer| {
             let urls = listed.get(&peer.name);
-            urls.is_some_and(|urls| urls.iter().any(|url| peer.urls.contains(url)))
+            urls.is_some_and(|urls| urls.iter().any(|url| peer.may_have_url(url)))
         };
         let unmoved = stored_members
             .values()

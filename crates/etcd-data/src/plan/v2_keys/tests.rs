@@ -198,18 +198,32 @@ fn check_sees_members_that_are_not_applied_yet_and_its_refusal_changes_nothing()
 }
 
 #[test]
-fn check_sees_a_member_until_its_removal_is_committed() {
-    let remove = || change_member(ConfChangeType::ConfChangeRemoveNode, 0xb);
+fn check_sees_a_peer_url_until_its_removal_is_committed() {
+    let remove = change_member(ConfChangeType::ConfChangeRemoveNode, 0xb);
+    let update = ConfChange {
+        r#type: Some(ConfChangeType::ConfChangeUpdateNode.into()),
+        node_id: Some(0xb),
+        context: Some(r#"{"peerURLs":["http://new:1"]}"#.into()),
+        id: None,
+    };
+    let update = (EntryType::EntryConfChange, update.encode_to_vec());
+    let key = || put("/1/a", "1");
     for (entries, expected) in [
-        (vec![add_member(0xb), remove()], "2"),
-        (vec![add_member(0xb), remove(), put("/1/a", "1")], "1"),
+        (vec![remove.clone()], "http://b:1"),
+        (vec![remove, key()], ""),
+        (vec![update.clone()], "http://new:1,http://b:1"),
+        (vec![update, key()], "http://new:1"),
     ] {
-        let etcd = member(&entries, Rows::new());
+        let etcd = member(&[vec![add_member(0xb)], entries].concat(), Rows::new());
         let disk: Arc<dyn Disk> = Arc::new(etcd.disk.clone());
         let options = Options::default();
         let result = take_over_if(&disk, &etcd.dirs, &options, &mut |_| {}, &|_, all| {
-            Err(all.len().to_string())
+            let other = all.iter().find(|member| member.id == 0xb);
+            Err(other.map_or(String::new(), |member| member.peer_urls.join(",")))
         });
-        assert!(matches!(result, Err(Error::Refused(count)) if count == expected));
+        let Err(Error::Refused(urls)) = result else {
+            panic!("the check was not called");
+        };
+        assert_eq!(urls, expected);
     }
 }

@@ -42,6 +42,11 @@ impl Answer {
         self.list()?.members.iter().find(|m| m.id == id)
     }
 
+    /// Returns true if it runs as the only member of its cluster.
+    fn is_alone(&self) -> bool {
+        self.list().is_some_and(|list| list.members.len() == 1)
+    }
+
     /// Returns true if it is etcd or an earlier release, in a cluster that has had a leader.
     fn is_untold(&self) -> bool {
         self.summary.is_none() && self.has_had_leader()
@@ -212,15 +217,17 @@ impl<'a> Survey<'a> {
         summaries.filter(move |(_, summary)| Some(summary.cluster_id) == cluster)
     }
 
-    /// Returns the lineage summaries of the running members that have a leader, except those that will discard their
-    /// state.
-    fn led(self) -> impl Iterator<Item = (&'a Answer, &'a LineageSummary)> {
+    /// Returns the lineage summaries of the running members, except those that will discard their state.
+    fn lasting(self) -> impl Iterator<Item = (&'a Answer, &'a LineageSummary)> {
         let summaries = self
             .running()
             .filter_map(|answer| Some((answer, answer.summary.as_ref()?)));
-        summaries.filter(move |(answer, summary)| {
-            summary.has_leader && !self.will_displace(answer, summary)
-        })
+        summaries.filter(move |(answer, summary)| !self.will_displace(answer, summary))
+    }
+
+    /// Returns those of [`Self::lasting`] that have a leader.
+    fn led(self) -> impl Iterator<Item = (&'a Answer, &'a LineageSummary)> {
+        self.lasting().filter(|(_, summary)| summary.has_leader)
     }
 
     /// Returns true if a peer will discard its state once this member contacts it: it lists this member, has another
@@ -326,7 +333,8 @@ impl<'a> Survey<'a> {
         })
     }
 
-    /// Returns a peer that has a leader and another lineage, unless a peer with a leader has this member's lineage.
+    /// Returns a peer that has a leader and another lineage, unless a peer with a leader has this member's lineage. A peer
+    /// that is the only member of its cluster counts as having a leader, because it is about to elect itself.
     ///
     /// With `is_first`, which marks an ordinary first attempt to start, this ignores a single-member cluster that has
     /// been bootstrapped again without its data. This member may still find a quorum of its own.
@@ -341,12 +349,15 @@ impl<'a> Survey<'a> {
         let has_begun_alone = |answer: &Answer, other: &Lineage| {
             other.origin.is_some_and(|origin| origin.is_empty())
                 && !other.shares_a_branch(committed)
-                && answer.list().is_some_and(|list| list.members.len() == 1)
+                && answer.is_alone()
         };
         if self.has_own_leader() {
             return None;
         }
-        self.led().find(|(answer, summary)| {
+        let mut led = self
+            .lasting()
+            .filter(|(answer, summary)| summary.has_leader || answer.is_alone());
+        led.find(|(answer, summary)| {
             is_another(&summary.history) && !(is_first && has_begun_alone(answer, &summary.history))
         })
     }
@@ -547,6 +558,26 @@ mod tests {
         assert!(!lacks("m1 m2 m3", Initial::Existing, &[]));
         assert!(!lacks("m2", Initial::Join, &[]));
         assert!(!lacks("m1 m2", Initial::Existing, &[forced(1, 10)]));
+    }
+
+    #[test]
+    fn forced_member_is_a_rival_before_it_has_elected_itself() {
+        let copy = DataCopy {
+            summary: summary(1, 10),
+            ..DataCopy::default()
+        };
+        let facts = Facts {
+            copy: Some(copy),
+            ..Facts::default()
+        };
+        let mut answer = forced(2, 20);
+        answer.summary.as_mut().unwrap().has_leader = false;
+        let survey = Survey {
+            flags: &Flags::default(),
+            facts: &facts,
+            answers: &[answer],
+        };
+        assert_eq!(survey.history_match(false), HistoryMatch::Another);
     }
 
     #[test]

@@ -138,7 +138,7 @@ async fn unread_gets_neither_exceed_the_memory_limit_nor_block_a_small_one() {
     let server = setup.start().unwrap();
     let client = Client::connect(&setup.endpoint()).await.unwrap();
     let requests = [GREETING, &range_frames(50)].concat();
-    let _unread = Vec::from_iter((0..400).map(|_| connect(&setup, &requests)));
+    let open_unread = |count| Vec::from_iter((0..count).map(|_| connect(&setup, &requests)));
     let count = |name: &str| {
         let samples = scrape(&setup.endpoint()).remove(name).unwrap().samples;
         let ranges = samples
@@ -146,16 +146,20 @@ async fn unread_gets_neither_exceed_the_memory_limit_nor_block_a_small_one() {
             .filter(|(series, _)| series.contains(r#""Range""#));
         ranges.map(|(_, count)| count).sum::<f64>()
     };
-    let settled = async {
-        while count("grpc_server_started_total") < 20_000.0 {
+    let started = async |gets| {
+        while count("grpc_server_started_total") < gets {
             sleep(Duration::from_millis(100)).await;
         }
     };
-    timeout(TIMEOUT, settled).await.unwrap();
+    // This memory limit allows 16,384 open requests. Beyond them, even a small one may be refused.
+    let _unread = open_unread(300);
+    timeout(TIMEOUT, started(15_000.0)).await.unwrap();
     let get = range_request("small");
     let small = timeout(TIMEOUT / 3, client.call("KV/Range", get)).await;
     let small: pb::RangeResponse = small.unwrap().unwrap();
     assert_eq!(small.kvs[0].value.len(), 1_000);
+    let _more_unread = open_unread(100);
+    timeout(TIMEOUT, started(20_000.0)).await.unwrap();
     let mib = memory_mib(server.pid(), "RssAnon:");
     assert!(mib < 100, "{mib} MiB");
 }

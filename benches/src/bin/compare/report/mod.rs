@@ -36,7 +36,7 @@ const PARTS: [Part; 8] = [
         runs: &[
             "kubernetes --only idle --seconds 60 --rounds 1",
             "kubernetes --only small --seconds 60",
-            "kubernetes --only threads --seconds 60 --rounds 1",
+            "kubernetes --only threads --seconds 60",
             "kubernetes --only large --seconds 30 --scale 0.025 --rate 0.25 --rounds 1",
         ],
     },

@@ -351,6 +351,13 @@ impl Planner {
             Reopening::At(due_ms) if now.ms >= due_ms => Reopening::Due,
             unchanged => unchanged,
         };
+        // A dismissed member compares itself only with the peers that have removed it. The others may be dismissed next.
+        if self.last == LastFailure::Dismissed
+            && let Some(copy) = &facts.copy
+            && let Some(answers) = &mut self.attempt.answers
+        {
+            answers.retain(|answer| answer.member(copy.summary.member_id).is_none());
+        }
         let answers = self.attempt.answers.as_deref();
         let survey = Survey {
             flags,

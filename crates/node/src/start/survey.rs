@@ -38,7 +38,7 @@ impl Answer {
         }
     }
 
-    fn member(&self, id: u64) -> Option<&pb::Member> {
+    pub(super) fn member(&self, id: u64) -> Option<&pb::Member> {
         self.list()?.members.iter().find(|m| m.id == id)
     }
 

@@ -5,7 +5,7 @@ use quorate_core::LineageSummary;
 use quorate_proto::{ClusterId, MemberId};
 
 use super::applicant::Applicant;
-use super::survey::Survey;
+use super::survey::{Occasion, Survey};
 use super::{
     Absence, Answer, Flags, Force, Initial, LastFailure, Others, Place, Plan, Rejoin, Repair,
     Shadowing, Situation, decide, founding, refusal,
@@ -331,6 +331,18 @@ impl Planner {
         self.applicant(flags, facts).request(0, note.as_ref())
     }
 
+    /// Returns the occasion on which the member compares its lineage with those of its peers.
+    fn occasion(&self, flags: &Flags, facts: &Facts) -> Occasion {
+        let chooses_lineage = self.is_named(flags, facts) || flags.set_aside.is_some();
+        match self.last {
+            LastFailure::Dismissed => Occasion::Dismissal,
+            LastFailure::Nothing if facts.loss.is_none() && !chooses_lineage => {
+                Occasion::FirstAttempt
+            }
+            _ => Occasion::Other,
+        }
+    }
+
     /// Sums up the flags, the files, the last failure and the peers' answers as a [`Situation`], looks up its plan in
     /// the startup table, and adds the details that the plan needs.
     pub(super) fn decide(&mut self, flags: &Flags, facts: &Facts, now: Now) -> Decision {
@@ -351,13 +363,6 @@ impl Planner {
             Reopening::At(due_ms) if now.ms >= due_ms => Reopening::Due,
             unchanged => unchanged,
         };
-        // A dismissed member compares itself only with the peers that have removed it. The others may be dismissed next.
-        if self.last == LastFailure::Dismissed
-            && let Some(copy) = &facts.copy
-            && let Some(answers) = &mut self.attempt.answers
-        {
-            answers.retain(|answer| answer.member(copy.summary.member_id).is_none());
-        }
         let answers = self.attempt.answers.as_deref();
         let survey = Survey {
             flags,
@@ -365,11 +370,7 @@ impl Planner {
             answers: answers.unwrap_or_default(),
         };
         let is_named = self.is_named(flags, facts);
-        // True for an ordinary first attempt: nothing has failed, and no flag chooses between lineages.
-        let is_first = self.last == LastFailure::Nothing
-            && facts.loss.is_none()
-            && !is_named
-            && flags.set_aside.is_none();
+        let occasion = self.occasion(flags, facts);
         let (place, voters, wait_reason) = self.place(survey, waited_ms);
         let (repair, source) = self.repair(survey, waited_ms, now);
         let situation = Situation {
@@ -384,7 +385,7 @@ impl Planner {
             repair,
             rejoin: Rejoin::of(flags, facts, now.unix_ms),
             others: answers.map_or(Others::Unasked, |_| survey.others()),
-            history_match: survey.history_match_with(source, is_first),
+            history_match: survey.history_match_with(source, occasion),
             place,
             shadow: Shadowing::of(flags, facts),
         };
@@ -394,7 +395,7 @@ impl Planner {
             && !situation.needs_repair()
             && situation.force != Force::Listening;
         let detail = match row.plan {
-            Plan::Refuse(why) => refusal::describe(why, survey, is_first),
+            Plan::Refuse(why) => refusal::describe(why, survey, occasion),
             Plan::Exit if is_about_place && !flags.rejoins => "--rejoin is not set".to_owned(),
             Plan::Wait if !situation.needs_repair() && survey.lacks_survivor_address() => {
                 UNKNOWN_SURVIVOR.to_owned()

@@ -2,15 +2,15 @@
 use quorate_core::LineageSummary;
 
 use super::Refusal;
-use super::survey::Survey;
+use super::survey::{Occasion, Survey};
 use crate::data_dir::{Content, REPLACED_FILE, notes};
 
 /// Returns the error message for a refused start. It is empty for invalid flags, whose message the caller has.
-/// `is_first` is true for an ordinary first attempt to start, and affects which peer counts as the [`Survey::rival`].
-pub(super) fn describe(refusal: Refusal, survey: Survey<'_>, is_first: bool) -> String {
+/// The `occasion` affects which peer counts as the [`Survey::rival`].
+pub(super) fn describe(refusal: Refusal, survey: Survey<'_>, occasion: Occasion) -> String {
     let Survey { flags, facts, .. } = survey;
     match refusal {
-        Refusal::AnotherHistory => describe_both_lineages(survey, is_first).unwrap_or_default(),
+        Refusal::AnotherHistory => describe_both_lineages(survey, occasion).unwrap_or_default(),
         Refusal::Behind => {
             let (urls, index) = match survey.ahead() {
                 Some((answer, summary)) => (answer.urls.join(","), summary.history.index),
@@ -72,10 +72,10 @@ pub(super) fn describe(refusal: Refusal, survey: Survey<'_>, is_first: bool) -> 
 }
 
 /// Describes this member's lineage and its cluster's, with the flags that keep either one. Returns `None` if they do
-/// not conflict. `is_first` is as in `describe`.
-fn describe_both_lineages(survey: Survey<'_>, is_first: bool) -> Option<String> {
+/// not conflict.
+fn describe_both_lineages(survey: Survey<'_>, occasion: Occasion) -> Option<String> {
     let copy = survey.facts.copy.as_ref()?;
-    let (answer, rival) = survey.rival(is_first)?;
+    let (answer, rival) = survey.rival(occasion)?;
     let own = &LineageSummary {
         history: copy.longest().clone(),
         ..copy.summary.clone()

@@ -22,6 +22,17 @@ pub struct Answer {
     pub summary: Option<LineageSummary>,
 }
 
+/// Occasion on which a member compares its lineage with those of its peers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Occasion {
+    /// An ordinary first attempt to start: nothing has failed, and no flag chooses between lineages.
+    FirstAttempt,
+    /// A peer has told the member of its removal while it served.
+    Dismissal,
+    /// Any other attempt to start.
+    Other,
+}
+
 /// The answers, beside the flags and the facts.
 #[derive(Clone, Copy)]
 pub(super) struct Survey<'a> {
@@ -38,13 +49,8 @@ impl Answer {
         }
     }
 
-    pub(super) fn member(&self, id: u64) -> Option<&pb::Member> {
+    fn member(&self, id: u64) -> Option<&pb::Member> {
         self.list()?.members.iter().find(|m| m.id == id)
-    }
-
-    /// Returns true if it runs as the only member of its cluster.
-    fn is_alone(&self) -> bool {
-        self.list().is_some_and(|list| list.members.len() == 1)
     }
 
     /// Returns true if it is etcd or an earlier release, in a cluster that has had a leader.
@@ -217,17 +223,15 @@ impl<'a> Survey<'a> {
         summaries.filter(move |(_, summary)| Some(summary.cluster_id) == cluster)
     }
 
-    /// Returns the lineage summaries of the running members, except those that will discard their state.
-    fn lasting(self) -> impl Iterator<Item = (&'a Answer, &'a LineageSummary)> {
+    /// Returns the lineage summaries of the running members that have a leader, except those that will discard their
+    /// state.
+    fn led(self) -> impl Iterator<Item = (&'a Answer, &'a LineageSummary)> {
         let summaries = self
             .running()
             .filter_map(|answer| Some((answer, answer.summary.as_ref()?)));
-        summaries.filter(move |(answer, summary)| !self.will_displace(answer, summary))
-    }
-
-    /// Returns those of [`Self::lasting`] that have a leader.
-    fn led(self) -> impl Iterator<Item = (&'a Answer, &'a LineageSummary)> {
-        self.lasting().filter(|(_, summary)| summary.has_leader)
+        summaries.filter(move |(answer, summary)| {
+            summary.has_leader && !self.will_displace(answer, summary)
+        })
     }
 
     /// Returns true if a peer will discard its state once this member contacts it: it lists this member, has another
@@ -333,12 +337,26 @@ impl<'a> Survey<'a> {
         })
     }
 
-    /// Returns a peer that has a leader and another lineage, unless a peer with a leader has this member's lineage. A peer
-    /// that is the only member of its cluster counts as having a leader, because it is about to elect itself.
+    /// Returns the peers whose lineage counts as that of the cluster. Normally these are the peers that have a leader.
     ///
-    /// With `is_first`, which marks an ordinary first attempt to start, this ignores a single-member cluster that has
-    /// been bootstrapped again without its data. This member may still find a quorum of its own.
-    pub(super) fn rival(self, is_first: bool) -> Option<(&'a Answer, &'a LineageSummary)> {
+    /// After a dismissal they are the peers that no longer list this member. A forced member dismisses its former peers
+    /// before it has elected itself, and those that it has not reached yet still have their old leader.
+    fn authorities(self, occasion: Occasion) -> Vec<(&'a Answer, &'a LineageSummary)> {
+        if occasion != Occasion::Dismissal {
+            return self.led().collect();
+        }
+        let own_id = self.copy().map_or(0, |copy| copy.summary.member_id);
+        self.running()
+            .filter(|answer| answer.member(own_id).is_none())
+            .filter_map(|answer| Some((answer, answer.summary.as_ref()?)))
+            .collect()
+    }
+
+    /// Returns one of the [`Self::authorities`] that has another lineage, unless one of them has this member's lineage.
+    ///
+    /// A first attempt ignores a single-member cluster that has been bootstrapped again without its data. This member
+    /// may still find a quorum of its own.
+    pub(super) fn rival(self, occasion: Occasion) -> Option<(&'a Answer, &'a LineageSummary)> {
         let copy = self.copy()?;
         let committed = &copy.summary.history;
         // The first write of a lineage may not be known as committed yet, so the whole log is compared too.
@@ -349,15 +367,15 @@ impl<'a> Survey<'a> {
         let has_begun_alone = |answer: &Answer, other: &Lineage| {
             other.origin.is_some_and(|origin| origin.is_empty())
                 && !other.shares_a_branch(committed)
-                && answer.is_alone()
+                && answer.list().is_some_and(|list| list.members.len() == 1)
         };
-        if self.has_own_leader() {
+        let authorities = self.authorities(occasion);
+        let mut answers = authorities.iter().map(|(answer, _)| answer);
+        if answers.any(|answer| self.is_in_line_with(answer)) {
             return None;
         }
-        let mut led = self
-            .lasting()
-            .filter(|(answer, summary)| summary.has_leader || answer.is_alone());
-        led.find(|(answer, summary)| {
+        let is_first = occasion == Occasion::FirstAttempt;
+        authorities.into_iter().find(|(answer, summary)| {
             is_another(&summary.history) && !(is_first && has_begun_alone(answer, &summary.history))
         })
     }
@@ -398,13 +416,13 @@ impl<'a> Survey<'a> {
     }
 
     /// Compares this member's lineage with that of the cluster, or of the `source` of a repair if there is one. A
-    /// conflict with the cluster takes precedence. `is_first` is as in `rival`.
+    /// conflict with the cluster takes precedence.
     pub(super) fn history_match_with(
         self,
         source: Option<&Answer>,
-        is_first: bool,
+        occasion: Occasion,
     ) -> HistoryMatch {
-        let cluster_match = self.history_match(is_first);
+        let cluster_match = self.history_match(occasion);
         let Some(source) = source else {
             return cluster_match;
         };
@@ -421,11 +439,11 @@ impl<'a> Survey<'a> {
         }
     }
 
-    /// Compares this member's lineage with those of the peers that have a leader. Without a `rival`, to which
-    /// `is_first` is passed, a member that has no client data always counts as contained.
-    fn history_match(self, is_first: bool) -> HistoryMatch {
+    /// Compares this member's lineage with those of the peers that have a leader. Without a `rival`, a member
+    /// that has no client data always counts as contained.
+    fn history_match(self, occasion: Occasion) -> HistoryMatch {
         if let Some(copy) = self.copy()
-            && let Some((_, rival)) = self.rival(is_first)
+            && let Some((_, rival)) = self.rival(occasion)
         {
             let is_set_aside = self.flags.set_aside == Some(copy.id_against(&rival.history));
             return if is_set_aside {
@@ -561,7 +579,7 @@ mod tests {
     }
 
     #[test]
-    fn forced_member_is_a_rival_before_it_has_elected_itself() {
+    fn dismissed_member_compares_itself_with_the_peers_that_removed_it() {
         let copy = DataCopy {
             summary: summary(1, 10),
             ..DataCopy::default()
@@ -570,14 +588,29 @@ mod tests {
             copy: Some(copy),
             ..Facts::default()
         };
-        let mut answer = forced(2, 20);
-        answer.summary.as_mut().unwrap().has_leader = false;
-        let survey = Survey {
-            flags: &Flags::default(),
-            facts: &facts,
-            answers: &[answer],
+        let history_match = |answers: &[Answer]| {
+            let survey = Survey {
+                flags: &Flags::default(),
+                facts: &facts,
+                answers,
+            };
+            survey.history_match(Occasion::Dismissal)
         };
-        assert_eq!(survey.history_match(false), HistoryMatch::Another);
+
+        let mut unelected = forced(2, 20);
+        unelected.summary.as_mut().unwrap().has_leader = false;
+        assert_eq!(history_match(&[unelected]), HistoryMatch::Another);
+
+        // This peer still lists member 1, and has a leader with its lineage.
+        let not_yet_dismissed = Answer {
+            summary: Some(summary(3, 10)),
+            ..forced(1, 10)
+        };
+        let answers = [forced(2, 20), not_yet_dismissed];
+        assert_eq!(history_match(&answers), HistoryMatch::Another);
+
+        let answers = [forced(2, 20), forced(3, 10)];
+        assert_ne!(history_match(&answers), HistoryMatch::Another);
     }
 
     #[test]
@@ -602,9 +635,12 @@ mod tests {
         let answers = [forced(2, 20), forced(3, 10)];
         let (replies, _) = survey(&answers).replies();
         assert!(matches!(replies[..], [Reply::Silent, Reply::Members(_)]));
-        assert_eq!(survey(&answers).history_match(false), HistoryMatch::Parted);
         assert_eq!(
-            survey(&answers[1..]).history_match(false),
+            survey(&answers).history_match(Occasion::Other),
+            HistoryMatch::Parted
+        );
+        assert_eq!(
+            survey(&answers[1..]).history_match(Occasion::Other),
             HistoryMatch::Contained
         );
     }

@@ -1,21 +1,20 @@
 //! A move with `--update-peer-urls` that is refused leaves the directory of etcd as it is.
 
-use std::process::Command;
-
 use quorate_integration_tests::ServerSetup;
+use quorate_integration_tests::polling::wait_until;
 
 use super::{assert_refused, ctl_at, data};
 use crate::assertions::assert_has;
 use crate::launch::{members, quorate, start_all, with_args};
 
-/// Returns the arguments that move the member `name` to `own_url`. The other member of its cluster is `m1`.
-fn move_args(name: &str, own_url: &str, other_url: &str) -> [String; 5] {
+/// Returns the arguments that move the member `name` to `own_url`, in a cluster with the member `other`.
+fn move_args(name: &str, own_url: &str, other: &str, other_url: &str) -> [String; 5] {
     [
         "--update-peer-urls".to_owned(),
         format!("--name={name}"),
         format!("--listen-peer-urls={own_url}"),
         format!("--initial-advertise-peer-urls={own_url}"),
-        format!("--initial-cluster={name}={own_url},m1={other_url}"),
+        format!("--initial-cluster={name}={own_url},{other}={other_url}"),
     ]
 }
 
@@ -36,27 +35,17 @@ fn mistaken_move_is_refused_before_the_conversion() {
         ("typo", &second_url, "finds members by name"),
         ("m0", &second.peer_url(), "still has the old address"),
     ] {
-        let args = move_args(name, &first_url, other_url);
+        let args = move_args(name, &first_url, "m1", other_url);
         first = assert_refused(first, &args, reason);
-        let mut check = Command::new(quorate().path());
-        check.arg("--check").args(&args);
-        let output = check
-            .arg("--data-dir")
-            .arg(first.data_dir())
-            .output()
-            .unwrap();
-        let report = String::from_utf8_lossy(&output.stdout);
+        let mut check = first.spawn_with(&["--check"]).unwrap();
+        wait_until("the end of the check", || check.poll().unwrap().is_some());
+        let report = check.log_since_start();
         assert_has(&report, &["The member would not start", reason]);
     }
 
-    let first = with_args(first, &move_args("m0", &first_url, &second_url));
-    let second_args = [
-        "--update-peer-urls".to_owned(),
-        format!("--listen-peer-urls={second_url}"),
-        format!("--initial-advertise-peer-urls={second_url}"),
-        format!("--initial-cluster=m0={first_url},m1={second_url}"),
-    ];
-    let setups = [first, with_args(second, &second_args)];
+    let first = with_args(first, &move_args("m0", &first_url, "m1", &second_url));
+    let second = with_args(second, &move_args("m1", &second_url, "m0", &first_url));
+    let setups = [first, second];
     let _servers = start_all(&setups);
     assert_eq!(ctl_at(&setups[0], "get key"), "key\nvalue\n");
 }

@@ -84,7 +84,7 @@ const CASES: [(&str, Option<Size>, Option<usize>); 5] = [
 ];
 
 /// Case with the small load, on a host with many processors.
-const MANY_THREADS: &str = "64 threads";
+pub(crate) const MANY_THREADS: &str = "64 threads";
 pub(crate) const TABLE: &str = "Kubernetes";
 const DAY_S: f64 = 86_400.0;
 

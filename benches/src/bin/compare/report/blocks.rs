@@ -9,8 +9,9 @@ use crate::{aged, cluster, kubernetes};
 const BEGIN: &str = "<!-- generated: ";
 const END: &str = "<!-- end -->\n";
 /// Table and case of each headline.
-const HEADLINES: [(&str, &str); 4] = [
+const HEADLINES: [(&str, &str); 5] = [
     (kubernetes::TABLE, "small"),
+    (kubernetes::TABLE, kubernetes::MANY_THREADS),
     (cluster::LOAD_TABLE, "puts of 256 B, 500 clients"),
     (cluster::LOAD_TABLE, "linearizable reads, 500 clients"),
     (cluster::LOAD_TABLE, "puts of 10 KiB, 64 clients"),
@@ -60,12 +61,12 @@ fn headlines(results: &Results) -> String {
                 .find(is_it)
                 .map_or("–".to_owned(), with_spread)
         });
-        let kind = if table == kubernetes::TABLE {
-            " Kubernetes cluster"
-        } else {
-            ""
+        let label = match (table, case) {
+            (kubernetes::TABLE, kubernetes::MANY_THREADS) => format!("the same, with {case}"),
+            (kubernetes::TABLE, _) => format!("{case} Kubernetes cluster"),
+            _ => case.to_owned(),
         };
-        let _ = writeln!(text, "| {case}{kind} | {} |", cells.join(" | "));
+        let _ = writeln!(text, "| {label} | {} |", cells.join(" | "));
     }
     text
 }

@@ -1,5 +1,5 @@
 //! The raft loop of a member whose paths no longer lead to its files. `core/src/member/suspension.rs` lists what it still serves.
-use quorate_core::ReplySink;
+use quorate_core::{FailureKind, ReplySink};
 
 use super::RaftLoop;
 use crate::error::{ExitReason, Failure};
@@ -30,10 +30,15 @@ impl<O: ReplySink> RaftLoop<O> {
         None
     }
 
-    /// Returns the reason to exit after a failure of a disk thread. If the member's files are lost, it suspends the
-    /// member instead, and postpones the failure until they are back: the loss may be the cause of the failure, and an
-    /// exit would close the last handles of deleted files, and so destroy their data.
+    /// Returns the reason to exit after a failure of the member or of a disk thread. If the member's files are lost, it
+    /// suspends the member instead, and postpones the failure until they are back: the loss may be the cause of the
+    /// failure, and an exit would close the last handles of deleted files, and so destroy their data.
     pub(super) fn handle_failure(&mut self, failure: Failure) -> Option<ExitReason> {
+        if let Failure::Member(kind, _) = &failure
+            && !can_postpone(*kind)
+        {
+            return Some(ExitReason::Fatal(failure));
+        }
         let Some(cause) = self.path_check.find_loss() else {
             return Some(ExitReason::Fatal(failure));
         };
@@ -46,9 +51,35 @@ impl<O: ReplySink> RaftLoop<O> {
         None
     }
 
+    /// Returns the reason to exit after this member's removal. If its files are lost, it stays suspended instead: a peer
+    /// that was forced on older data also reports a removal, so the open files may still be the last copy of some writes.
+    pub(super) fn handle_removal(&mut self) -> Option<ExitReason> {
+        if self.member.status().suspension().is_some() {
+            return None;
+        }
+        let Some(cause) = self.path_check.find_loss() else {
+            return Some(ExitReason::Removed);
+        };
+        self.handle_files_lost(cause);
+        None
+    }
+
     /// Returns true if a failed WAL append is postponed. Nothing more may be appended then, because the sync of a later
     /// batch would also acknowledge the missing one.
     pub(super) fn has_failed_append(&self) -> bool {
         matches!(self.postponed_failure, Some(Failure::WriteLog(_)))
     }
+}
+
+/// Returns true if a member whose files are lost keeps running after a failure of this kind. These kinds concern its
+/// place in the cluster, and leave its state intact. Any other kind means that the other members have the data, or
+/// that the state may be incomplete and must be neither served nor flushed.
+fn can_postpone(kind: FailureKind) -> bool {
+    matches!(
+        kind,
+        FailureKind::DataLost
+            | FailureKind::Contradicted
+            | FailureKind::OtherHistory
+            | FailureKind::NoLeader
+    )
 }

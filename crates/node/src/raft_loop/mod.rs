@@ -297,7 +297,7 @@ impl<O: ReplySink> LoopState<O> {
                 stopping.poll_transfer(&raft_loop.member, now_ms, &raft_loop.operator_log);
         }
         if exit_reason.is_none() && raft_loop.is_removed() {
-            *exit_reason = Some(ExitReason::Removed);
+            *exit_reason = raft_loop.handle_removal();
         }
     }
 }

@@ -55,7 +55,7 @@ impl<O: ReplySink> RaftLoop<O> {
             if let Some(why) = actions.fatal.take() {
                 self.perform(actions);
                 let kind = self.member.failure_kind().expect("it has failed");
-                return Some(ExitReason::Fatal(Failure::Member(kind, why)));
+                return self.handle_failure(Failure::Member(kind, why));
             }
             match self.perform_and_append(actions, is_own_thread) {
                 Err(failure) => return self.handle_failure(failure),

@@ -7,6 +7,7 @@ use std::time::Duration;
 use quorate_integration_tests::http1::http_get;
 use quorate_integration_tests::polling::{wait_for, wait_until};
 use quorate_integration_tests::{Client, Server, ServerSetup, ctl, runtime};
+use rustix::process::Signal;
 
 use super::damage::{fails, ok};
 use super::mounts::Mount;
@@ -190,6 +191,48 @@ fn member_of_a_cluster_exits_only_while_the_others_have_a_quorum() {
     site.serve(&[0], &[]);
     site.put(1, "after");
     site.expect_key(&ALL, "without");
+}
+
+#[test]
+fn member_that_a_forced_peer_dismisses_keeps_the_only_copy() {
+    let mut site = Site::with_data(&[]);
+    site.kill(&[0]);
+    site.put(1, "newest");
+    site.expect_key(&[1, 2], "newest");
+    site.take_volumes(&[1, 2], "moved");
+    site.wait_logged(1, LOST);
+    site.serve(&[0], &["--force-new-cluster"]);
+    site.wait_logged(1, "permanently removed");
+    // A member with its files exits a tenth of a second after such a rejection.
+    std::thread::sleep(Duration::from_secs(2));
+    let read = site.ctl(1, "get newest --consistency=s");
+    assert_has(&read, &["value-of-newest"]);
+
+    fs::rename(site.shelf("moved1"), site.data_dir(1)).unwrap();
+    assert_has(&site.wait_exit(1).1, &["holds another history"]);
+}
+
+#[test]
+fn member_that_another_lineage_outvotes_keeps_the_only_copy() {
+    let mut site = Site::with_data(&[]);
+    site.put(2, "newest");
+    site.kill(&[0, 1]);
+    wait_for("no leader", || site.ctl(2, "endpoint status"));
+    site.take_volumes(&ALL, "moved");
+    site.wait_logged(2, LOST);
+    // The other two bootstrap a cluster without data, unless they find this member.
+    site.server(2).signal(Signal::STOP).unwrap();
+    site.serve(&[0, 1], &[]);
+    site.put(0, "other");
+    site.server(2).signal(Signal::CONT).unwrap();
+    site.wait_logged(2, "holds another history than this one");
+    let rescue = site.shelf("rescue.db");
+    site.ctl_ok(2, &format!("snapshot save {}", rescue.display()));
+    let read = site.ctl(2, "get newest --consistency=s");
+    assert_has(&read, &["value-of-newest"]);
+
+    fs::rename(site.shelf("moved2"), site.data_dir(2)).unwrap();
+    assert_has(&site.wait_exit(2).1, &["holds another history"]);
 }
 
 #[test]

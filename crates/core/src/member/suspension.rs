@@ -8,7 +8,7 @@
 //! | a linearizable read, a lease renewal or a login | is served if the member is the only voter, and otherwise refused |
 //! | a Raft message | is dropped, so the member neither votes nor acknowledges |
 //! | a tick | ends the requests that wait too long, and flushes, so that a copy of the open database is complete |
-//! | heartbeats without a gap for [`Member::leader_proof_ms`] | end the member, because a quorum has the data without it |
+//! | heartbeats without a gap for [`Member::leader_proof_ms`], from a leader whose log reaches this member's commit index | end the member, because a quorum has the data without it |
 use std::ops::RangeInclusive;
 
 use quorate_proto::MemberId;
@@ -26,6 +26,9 @@ pub(super) struct Suspension {
     cause: String,
     /// Times of the first and the last heartbeat in the latest series without a gap.
     heartbeats_ms: Option<RangeInclusive<u64>>,
+    /// Latest term whose leader has shown that its log reaches this member's commit index. A leader lacks those entries
+    /// if its quorum was started on older copies of the data, and a member of etcd has no lineage that would show this.
+    complete_term: Option<u64>,
 }
 
 impl Suspension {
@@ -53,6 +56,7 @@ impl Member {
         self.suspension = Some(Suspension {
             cause,
             heartbeats_ms: None,
+            complete_term: None,
         });
         self.update_raft_status();
     }
@@ -115,9 +119,17 @@ impl Member {
         let Some(suspension) = &mut self.suspension else {
             return false;
         };
-        let is_of_leader =
-            message.r#type() == MessageType::MsgHeartbeat && message.term() >= self.node.raft.term;
-        if is_of_leader && suspension.record_heartbeat(self.now_ms, gap_ms) >= proof_ms {
+        let raft = &self.node.raft;
+        let is_heartbeat = message.r#type() == MessageType::MsgHeartbeat;
+        let is_of_leader = (is_heartbeat || message.r#type() == MessageType::MsgApp)
+            && message.term() >= raft.term;
+        // The heartbeats of a new leader have no commit index, but its first append names the end of its log.
+        let reached_index = message.commit().max(message.index());
+        if is_of_leader && reached_index >= raft.raft_log.committed {
+            suspension.complete_term = suspension.complete_term.max(Some(message.term()));
+        }
+        let is_evidence = is_heartbeat && suspension.complete_term == Some(message.term());
+        if is_evidence && suspension.record_heartbeat(self.now_ms, gap_ms) >= proof_ms {
             let why = format!(
                 "{}; the other members continue without this one",
                 suspension.cause
@@ -130,6 +142,9 @@ impl Member {
     /// Returns the time for which a leader must send heartbeats to prove a quorum without this member, and without others that lost
     /// their files at the same moment. A leader without a quorum steps down within two election timeouts, but only while it runs. So
     /// the time in which it was silent does not count: it may have been paused or suspended.
+    ///
+    /// This assumes that the leader ticks as fast as this member, and has the same election timeout. A slower one can end this
+    /// member without a quorum, but has all committed entries itself.
     fn leader_proof_ms(&self) -> u64 {
         DETECTION_MS_MAX + 2 * self.config.election_timeout_ms()
     }

@@ -1,6 +1,6 @@
 //! Tests of the proof that ends a member whose files are gone.
 use quorate_core::{FailureKind, Member};
-use quorate_proto::raftpb::MessageType;
+use quorate_proto::raftpb::{Entry, Message, MessageType};
 
 use crate::following::{follower, from_leader};
 use crate::harness::config;
@@ -37,4 +37,30 @@ fn leader_that_returns_from_pauses_proves_no_quorum() {
     hear_leader(&mut member, 20_000, 21_000);
     hear_leader(&mut member, 30_000, 30_500);
     assert_eq!(member.failure_kind(), None);
+}
+
+#[test]
+fn leader_that_lacks_committed_entries_proves_nothing() {
+    let (mut member, _wal) = follower();
+    let entry = Entry {
+        term: Some(1),
+        index: Some(1),
+        ..Entry::default()
+    };
+    member.handle_messages(vec![Message {
+        entries: vec![entry],
+        commit: Some(1),
+        ..from_leader(MessageType::MsgApp)
+    }]);
+    member.suspend("the WAL is gone".to_owned());
+    hear_leader(&mut member, 10_000, 20_000);
+    assert_eq!(member.failure_kind(), None);
+
+    member.handle_messages(vec![Message {
+        index: Some(1),
+        log_term: Some(1),
+        ..from_leader(MessageType::MsgApp)
+    }]);
+    hear_leader(&mut member, 20_000, 24_000);
+    assert_eq!(member.failure_kind(), Some(FailureKind::LostFiles));
 }

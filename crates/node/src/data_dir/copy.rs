@@ -1,5 +1,5 @@
 //! Reads the history and the members of a stopped member's files, without changing them.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use prost::Message as _;
@@ -40,9 +40,9 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// Returns true if `url` is one of its current or earlier peer URLs.
-    pub(crate) fn may_have_url(&self, url: &String) -> bool {
-        self.urls.contains(url) || self.earlier_urls.contains(url)
+    /// Returns its current and its earlier peer URLs.
+    pub(crate) fn possible_urls(&self) -> BTreeSet<&String> {
+        self.urls.iter().chain(&self.earlier_urls).collect()
     }
 
     pub(crate) fn of(member: &ClusterMember) -> Self {
@@ -482,7 +482,8 @@ mod tests {
             let mut members = BTreeMap::from([(1, peer)]);
             apply_member_change(&mut members, &entry, is_committed);
             assert_eq!(members[&1].urls, ["http://new:1"]);
-            assert_eq!(members[&1].may_have_url(&old_url), !is_committed);
+            let may_have_old_url = members[&1].possible_urls().contains(&old_url);
+            assert_eq!(may_have_old_url, !is_committed);
         }
     }
 }

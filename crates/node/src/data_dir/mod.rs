@@ -311,7 +311,7 @@ impl DataDir {
         let mut old = BTreeMap::new();
         if !joins && let Some(copy) = &facts.copy {
             for (id, peer) in &copy.members {
-                old.insert(*id, peer.urls.clone());
+                old.insert(*id, peer.possible_urls().into_iter().cloned().collect());
             }
         }
         let moved = Moved {

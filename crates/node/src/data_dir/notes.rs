@@ -58,7 +58,8 @@ pub struct Forced {
 pub struct Moved {
     /// The members of `--initial-cluster`.
     pub listed: PeerUrlsByName,
-    /// Peer URLs from before the move, by member id. Only these are replaced, and none of them is dialed.
+    /// Peer URLs from before the move, by member id. Only these are replaced, and none of them is dialed. If an update
+    /// was not committed, they include the URLs from before and after it.
     pub old: BTreeMap<u64, Vec<String>>,
     /// True once the database has the new URLs. `old` then has only the members that are not listed.
     pub is_recorded: bool,

@@ -141,7 +141,8 @@ impl PeerAddresses {
 
 /// Returns true if a member has not got new URLs in this move yet.
 pub(crate) fn has_old_urls(moved: &Moved, member: &Member) -> bool {
-    moved.old.get(&member.id) == Some(&member.peer_ur_ls)
+    let has_only = |old: &Vec<String>| member.peer_ur_ls.iter().all(|url| old.contains(url));
+    moved.old.get(&member.id).is_some_and(has_only)
         || member.peer_ur_ls == [parking_url(MemberId(member.id))]
 }
 
@@ -168,4 +169,25 @@ pub(crate) fn listed_urls(
         return None;
     }
     listed.get(&member.name).cloned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn urls_on_both_sides_of_an_uncommitted_update_are_old() {
+        let moved = Moved {
+            old: BTreeMap::from([(1, vec!["before".to_owned(), "after".to_owned()])]),
+            ..Moved::default()
+        };
+        for (url, is_old) in [("before", true), ("after", true), ("moved", false)] {
+            let member = Member {
+                id: 1,
+                peer_ur_ls: vec![url.to_owned()],
+                ..Member::default()
+            };
+            assert_eq!(has_old_urls(&moved, &member), is_old, "{url}");
+        }
+    }
 }

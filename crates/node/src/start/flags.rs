@@ -229,8 +229,9 @@ impl Flags {
     ) -> Option<String> {
         let listed = self.new_peer_urls.as_ref()?;
         let stored = stored_members.get(&own_id);
-        let has_new_address =
-            stored.is_some_and(|own| self.peer_urls.iter().any(|url| !own.may_have_url(url)));
+        // While an update of this member is not committed, each address may be new.
+        let own_urls = BTreeSet::from_iter(&self.peer_urls);
+        let has_new_address = stored.is_some_and(|own| own.possible_urls() != own_urls);
         if self.finished_move(facts).is_some() && !has_new_address {
             return None;
         }
@@ -261,21 +262,24 @@ impl Flags {
         ))
     }
 
-    /// Returns the name of another member that is listed with one of its stored URLs.
+    /// Returns the name of another member that is listed with one of its stored URLs. A stored member that has not
+    /// published its name may be any of the listed ones.
     fn member_listed_at_stored_url<'a>(
         &self,
-        stored_members: &'a BTreeMap<u64, Peer>,
-        listed: &PeerUrlsByName,
+        stored_members: &BTreeMap<u64, Peer>,
+        listed: &'a PeerUrlsByName,
     ) -> Option<&'a str> {
-        let is_unmoved = |peer: &&Peer| {
-            let urls = listed.get(&peer.name);
-            urls.is_some_and(|urls| urls.iter().any(|url| peer.may_have_url(url)))
-        };
-        let unmoved = stored_members
-            .values()
-            .filter(|peer| peer.name != self.name)
-            .find(is_unmoved)?;
-        Some(&unmoved.name)
+        for (name, urls) in listed.iter().filter(|(name, _)| **name != self.name) {
+            let is_unmoved = stored_members
+                .values()
+                .filter(|peer| peer.name == *name || peer.name.is_empty())
+                .flat_map(Peer::possible_urls)
+                .any(|url| urls.contains(url));
+            if is_unmoved {
+                return Some(name);
+            }
+        }
+        None
     }
 
     /// Returns true if the member with these peer URLs may be dialed. During a move to new URLs, only the listed ones
@@ -312,5 +316,56 @@ impl Flags {
             .as_ref()
             .and_then(|value| value.strip_prefix(name));
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(':'))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn peer(name: &str, url: &str) -> Peer {
+        Peer {
+            name: name.to_owned(),
+            urls: vec![url.to_owned()],
+            ..Peer::default()
+        }
+    }
+
+    /// Returns true if `m1` refuses to move to `new1`, with `m2` listed at `other_url`.
+    fn is_refused(stored: &[Peer], other_url: &str) -> bool {
+        let listed = PeerUrlsByName::from([
+            ("m1".to_owned(), vec!["new1".to_owned()]),
+            ("m2".to_owned(), vec![other_url.to_owned()]),
+        ]);
+        let flags = Flags {
+            name: "m1".to_owned(),
+            peer_urls: vec!["new1".to_owned()],
+            new_peer_urls: Some(listed),
+            ..Flags::default()
+        };
+        let members = (1..).zip(stored.iter().cloned()).collect();
+        let mistake = flags.find_mistake_in_move(&Facts::default(), Plan::Restart, 1, &members);
+        mistake.is_some()
+    }
+
+    #[test]
+    fn uncommitted_update_of_the_own_url_does_not_end_the_check_of_old_addresses() {
+        let updating = Peer {
+            earlier_urls: vec!["old1".to_owned()],
+            ..peer("m1", "new1")
+        };
+        let stored = [updating, peer("m2", "old2")];
+        assert!(is_refused(&stored, "old2"));
+        assert!(!is_refused(&stored, "new2"));
+
+        let updated = [peer("m1", "new1"), peer("m2", "old2")];
+        assert!(!is_refused(&updated, "old2"));
+    }
+
+    #[test]
+    fn old_address_of_a_member_without_a_name_is_refused() {
+        let stored = [peer("m1", "old1"), peer("", "old2")];
+        assert!(is_refused(&stored, "old2"));
+        assert!(!is_refused(&stored, "new2"));
     }
 }

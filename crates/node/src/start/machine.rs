@@ -482,17 +482,18 @@ impl StartMachine {
     }
 }
 
-/// Reads the flags and the directory. Skips the WAL, unless the last start has failed or the flags may force a new cluster.
+/// Reads the flags and the directory. Skips the WAL, unless the last start has failed, or the flags may force a new
+/// cluster or move it to new peer URLs.
 fn read_for_start<E>(
     last_failure: LastFailure,
     mut read: impl FnMut(bool) -> Result<(Flags, Facts), E>,
 ) -> Result<(Flags, Facts), E> {
     let may_skip_wal = last_failure == LastFailure::Nothing;
     let (flags, facts) = read(may_skip_wal)?;
-    let may_force = flags.forces || flags.survivor.is_some();
+    let needs_wal = flags.forces || flags.survivor.is_some() || flags.new_peer_urls.is_some();
     // For a single member, a read that skips the WAL returns no copy.
     let lacks_copy = facts.content == Content::Data && facts.copy.is_none();
-    if may_force && (facts.has_skipped_wal || lacks_copy) {
+    if needs_wal && (facts.has_skipped_wal || lacks_copy) {
         let may_skip_wal = false;
         return read(may_skip_wal);
     }

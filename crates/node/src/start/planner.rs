@@ -7,8 +7,8 @@ use quorate_proto::{ClusterId, MemberId};
 use super::applicant::Applicant;
 use super::survey::{Occasion, Survey};
 use super::{
-    Absence, Answer, Flags, Force, Initial, LastFailure, Others, Place, Plan, Rejoin, Repair,
-    Shadowing, Situation, decide, founding, refusal,
+    Absence, Answer, Flags, Force, HistoryMatch, Initial, LastFailure, Others, Place, Plan, Rejoin,
+    Repair, Shadowing, Situation, decide, founding, refusal,
 };
 use crate::data_dir::bootstrap::Start;
 use crate::data_dir::{Content, Facts, Fault, Forced, Note};
@@ -37,6 +37,9 @@ const UNRECORDED_MOVE: &str = "the other members have not recorded their new pee
 
 const UNLISTED: &str =
     "the running cluster does not list this member; it will exit if it has been removed";
+
+const UNVERIFIED_REMOVAL: &str = "cannot verify that the cluster has all writes of this member; if another member was started \
+    with --force-new-cluster, keep this data directory, because it may have newer data";
 
 /// The time of a decision, in milliseconds.
 #[derive(Clone, Copy, Debug)]
@@ -401,6 +404,9 @@ impl Planner {
                 UNKNOWN_SURVIVOR.to_owned()
             }
             Plan::Wait | Plan::Exit if is_about_place => wait_reason,
+            Plan::Leave if situation.history_match != HistoryMatch::Contained => {
+                UNVERIFIED_REMOVAL.to_owned()
+            }
             Plan::Restart if survey.is_removed() => UNLISTED.to_owned(),
             Plan::Restart if flags.is_survivor() && !is_named && !self.has_run => {
                 USED_SURVIVOR.to_owned()

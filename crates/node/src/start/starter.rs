@@ -285,7 +285,9 @@ impl Round<'_> {
             Plan::Rejoin(_) if !cause.is_empty() => {
                 tracing::error!(cause, "this member needs a new ID; rejoining the cluster")
             }
-            Plan::Restart if !decision.detail.is_empty() => tracing::warn!("{}", decision.detail),
+            Plan::Restart | Plan::Leave if !decision.detail.is_empty() => {
+                tracing::warn!("{}", decision.detail)
+            }
             Plan::WaitForRoom => tracing::error!(
                 "a write has failed on a full disk; free some space, and this member will restart automatically"
             ),

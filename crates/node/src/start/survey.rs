@@ -439,7 +439,7 @@ impl<'a> Survey<'a> {
         }
     }
 
-    /// Compares this member's lineage with those of the peers that have a leader. Without a `rival`, a member
+    /// Compares this member's lineage with those of the [`Self::authorities`]. Without a `rival`, a member
     /// that has no client data always counts as contained.
     fn history_match(self, occasion: Occasion) -> HistoryMatch {
         if let Some(copy) = self.copy()
@@ -452,14 +452,13 @@ impl<'a> Survey<'a> {
                 HistoryMatch::Another
             };
         }
+        let authorities = self.authorities(occasion);
+        let answers = || authorities.iter().map(|(answer, _)| *answer);
         if self.is_blank() {
             HistoryMatch::Contained
-        } else if self.led().any(|(answer, _)| self.is_apart_from(answer)) {
+        } else if answers().any(|answer| self.is_apart_from(answer)) {
             HistoryMatch::Parted
-        } else if self
-            .led()
-            .any(|(answer, _)| self.relation_to(answer) == Relation::Contained)
-        {
+        } else if answers().any(|answer| self.relation_to(answer) == Relation::Contained) {
             HistoryMatch::Contained
         } else {
             HistoryMatch::Unknown
@@ -582,6 +581,7 @@ mod tests {
     fn dismissed_member_compares_itself_with_the_peers_that_removed_it() {
         let copy = DataCopy {
             summary: summary(1, 10),
+            whole: Some(summary(1, 10).history),
             ..DataCopy::default()
         };
         let facts = Facts {
@@ -608,9 +608,11 @@ mod tests {
         };
         let answers = [forced(2, 20), not_yet_dismissed];
         assert_eq!(history_match(&answers), HistoryMatch::Another);
+        assert_eq!(history_match(&answers[1..]), HistoryMatch::Unknown);
 
         let answers = [forced(2, 20), forced(3, 10)];
-        assert_ne!(history_match(&answers), HistoryMatch::Another);
+        assert_eq!(history_match(&answers), HistoryMatch::Parted);
+        assert_eq!(history_match(&answers[1..]), HistoryMatch::Contained);
     }
 
     #[test]

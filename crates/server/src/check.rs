@@ -8,7 +8,7 @@ use quorate_node::start::{Check, StartContext, platform_check};
 
 use crate::config::{Config, Resources};
 use crate::error::StartError;
-use crate::log::Logger;
+use crate::log::{Logger, Output};
 use crate::{lifetime, listen, recovery};
 
 /// Prints the plan. Returns 1 if the member would not start.
@@ -18,6 +18,10 @@ pub(crate) fn run(config: &Config, logger: &Logger) -> ExitCode {
         ..Check::default()
     });
     check.unchecked.push("whether the ports are free");
+    let is_file = |output: &Output| matches!(output, Output::File(_) | Output::Rotating(..));
+    if config.log.outputs.iter().any(is_file) {
+        check.unchecked.push("whether the log files can be opened");
+    }
     if config.insight().audit.is_some() {
         check.unchecked.push("whether the audit log can be opened");
     }

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 mod allocator;
 
 use quorate_server::config::{self, Loaded};
-use quorate_server::log::{Level, Logger, Options, Record};
+use quorate_server::log::{Level, Logger, Options, Output, Record};
 
 /// Variable with another socket of the journal than the usual one.
 const JOURNAL_SOCKET_VARIABLE: &str = "QUORATE_JOURNAL_SOCKET";
@@ -34,7 +34,12 @@ fn main() -> ExitCode {
     {
         *journal = other_socket.into();
     }
-    let logger = match Logger::start_with(&config.log, &outputs) {
+    let mut options = config.log.clone();
+    // `--check` changes no files, and its user may not be the one that will own the log.
+    if config.healing().checks {
+        options.outputs = vec![Output::Stderr];
+    }
+    let logger = match Logger::start_with(&options, &outputs) {
         Ok(logger) => logger,
         Err(error) => {
             // The configured log cannot be opened, so the error goes to a default one.

@@ -25,6 +25,11 @@ fn check_prints_the_plan_and_changes_nothing() {
     let (_, text) = check(&mut site, &[&audit_log]);
     assert_has(&text, &["whether the audit log can be opened"]);
     assert!(!site.data_dir(0).exists());
+    let log_file = site.shelf("member.log");
+    let log_outputs = format!("--log-outputs={}", log_file.display());
+    let (_, text) = check(&mut site, &[&log_outputs]);
+    assert_has(&text, &["whether the log files can be opened"]);
+    assert!(!log_file.exists());
 
     site.serve(&ALL, &[]);
     site.put(0, "real");

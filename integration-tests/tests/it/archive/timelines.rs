@@ -63,6 +63,8 @@ fn abandoned_timeline_is_restored_only_by_its_name() {
     server = member.start().unwrap();
     site.ctl(&member.endpoint(), "put /new 1").unwrap();
     site.wait_archived(1_000_000_004);
+    // The note that a client has written follows the segment.
+    wait_for("replaced by", || site.backup("list").unwrap());
     server.kill().unwrap();
     assert!(site.backup("list").unwrap().contains("replaced by"));
     site.backup("restore now.db --to-time 0s~ago").unwrap();

@@ -8,13 +8,14 @@
 //! | a linearizable read, a lease renewal or a login | is served if the member is the only voter, and otherwise refused |
 //! | a Raft message | is dropped, so the member neither votes nor acknowledges |
 //! | a tick | ends the requests that wait too long, and flushes, so that a copy of the open database is complete |
-//! | heartbeats without a gap for [`Member::leader_proof_ms`], from a leader whose log reaches this member's commit index | end the member, because a quorum has the data without it |
+//! | heartbeats without a gap for [`Member::leader_proof_ms`], from a leader that has this member's lineage or its committed entries | end the member, because a quorum has the data without it |
 use std::ops::RangeInclusive;
 
 use quorate_proto::MemberId;
 use quorate_proto::raftpb::{Message, MessageType};
 
 use super::Member;
+use super::introductions::LineageCheck;
 use crate::actions::FailureKind;
 use crate::{Error, Request, Submission, SubmitResult};
 
@@ -114,21 +115,35 @@ impl Member {
     /// Returns true if a message must be dropped, because this member is suspended. Ends the member if the message shows that the
     /// cluster works without it.
     pub(super) fn drop_if_suspended(&mut self, message: &Message) -> bool {
+        if !self.is_suspended() {
+            return false;
+        }
+        let is_of_leader = matches!(
+            message.r#type(),
+            MessageType::MsgHeartbeat | MessageType::MsgApp
+        );
+        if is_of_leader && message.term() >= self.node.raft.term {
+            self.exit_if_quorum_is_proven(message);
+        }
+        true
+    }
+
+    /// Records a heartbeat or an append of a leader, and ends this member if that completes the proof of a quorum.
+    fn exit_if_quorum_is_proven(&mut self, message: &Message) {
         let proof_ms = self.leader_proof_ms();
         let gap_ms = self.config.election_timeout_ms();
+        // Messages of another lineage do not get here, so a conclusive check has found the same one.
+        let has_same_lineage = self.check_lineage_of(message.from()) == LineageCheck::Conclusive;
         let Some(suspension) = &mut self.suspension else {
-            return false;
+            return;
         };
-        let raft = &self.node.raft;
-        let is_heartbeat = message.r#type() == MessageType::MsgHeartbeat;
-        let is_of_leader = (is_heartbeat || message.r#type() == MessageType::MsgApp)
-            && message.term() >= raft.term;
         // The heartbeats of a new leader have no commit index, but its first append names the end of its log.
         let reached_index = message.commit().max(message.index());
-        if is_of_leader && reached_index >= raft.raft_log.committed {
+        if reached_index >= self.node.raft.raft_log.committed {
             suspension.complete_term = suspension.complete_term.max(Some(message.term()));
         }
-        let is_evidence = is_heartbeat && suspension.complete_term == Some(message.term());
+        let has_data = has_same_lineage || suspension.complete_term == Some(message.term());
+        let is_evidence = has_data && message.r#type() == MessageType::MsgHeartbeat;
         if is_evidence && suspension.record_heartbeat(self.now_ms, gap_ms) >= proof_ms {
             let why = format!(
                 "{}; the other members continue without this one",
@@ -136,7 +151,6 @@ impl Member {
             );
             self.fail_member(FailureKind::LostFiles, why);
         }
-        true
     }
 
     /// Returns the time for which a leader must send heartbeats to prove a quorum without this member, and without others that lost

@@ -221,6 +221,7 @@ fn start_raft_loop<R: ReplySink + Send + 'static>(
         operator_log: parts.operator_log,
         removed_ms: None,
         rejected_at_ms: None,
+        is_removal_postponed: false,
         read_interval: None,
         ticks_early: options.hurries,
         on_ready: Some(Box::new(move || on_event(NodeEvent::Ready))),

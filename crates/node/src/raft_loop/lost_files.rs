@@ -51,16 +51,26 @@ impl<O: ReplySink> RaftLoop<O> {
         None
     }
 
-    /// Returns the reason to exit after this member's removal. If its files are lost, it stays suspended instead: a peer
-    /// that was forced on older data also reports a removal, so the open files may still be the last copy of some writes.
+    /// Returns the reason to exit after this member's removal. If its files are lost, it exits only if it has applied
+    /// that removal, which proves that a quorum has its log. Otherwise it stays suspended: a peer that was forced on
+    /// older data also reports a removal, so the open files may be the last copy of some writes.
     pub(super) fn handle_removal(&mut self) -> Option<ExitReason> {
-        if self.member.status().suspension().is_some() {
+        let has_applied_removal = self.removed_ms.is_some();
+        if has_applied_removal {
+            return Some(ExitReason::Removed);
+        }
+        if self.is_removal_postponed && self.member.status().suspension().is_some() {
             return None;
         }
         let Some(cause) = self.path_check.find_loss() else {
             return Some(ExitReason::Removed);
         };
         self.handle_files_lost(cause);
+        tracing::error!(
+            "a peer reports that this member was removed, but it keeps running because its open files may have newer data; \
+             stop it if the cluster has all writes"
+        );
+        self.is_removal_postponed = true;
         None
     }
 

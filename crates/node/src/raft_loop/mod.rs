@@ -78,6 +78,8 @@ pub(crate) struct RaftLoop<O> {
     pub(crate) removed_ms: Option<u64>,
     /// Time at which another member rejected this one.
     pub(crate) rejected_at_ms: Option<u64>,
+    /// True once this member has kept running despite a rejection, because its files are lost.
+    pub(crate) is_removal_postponed: bool,
     /// True if the next tick is due as soon as this member leads alone. It publishes itself at that tick.
     pub(crate) ticks_early: bool,
     /// Called once, after the member has published itself.

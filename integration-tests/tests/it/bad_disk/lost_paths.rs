@@ -202,9 +202,7 @@ fn member_that_a_forced_peer_dismisses_keeps_the_only_copy() {
     site.take_volumes(&[1, 2], "moved");
     site.wait_logged(1, LOST);
     site.serve(&[0], &["--force-new-cluster"]);
-    site.wait_logged(1, "permanently removed");
-    // A member with its files exits a tenth of a second after such a rejection.
-    std::thread::sleep(Duration::from_secs(2));
+    site.wait_logged(1, "its open files may have newer data");
     let read = site.ctl(1, "get newest --consistency=s");
     assert_has(&read, &["value-of-newest"]);
 

@@ -32,15 +32,6 @@ const PARTS: [Part; 8] = [
         runs: &["cluster --only Load --scale 0.3"],
     },
     Part {
-        name: "kubernetes",
-        runs: &[
-            "kubernetes --only idle --seconds 60 --rounds 1",
-            "kubernetes --only small --seconds 60",
-            "kubernetes --only threads --seconds 60",
-            "kubernetes --only large --seconds 30 --scale 0.025 --rate 0.25 --rounds 1",
-        ],
-    },
-    Part {
         name: "faults",
         runs: &[
             "cluster --only Fault --rounds 1",
@@ -66,6 +57,16 @@ const PARTS: [Part; 8] = [
     Part {
         name: "backups",
         runs: &["backups --scale 0.1"],
+    },
+    // This part is the last one, because its large cluster disturbs the next case even after the pause.
+    Part {
+        name: "kubernetes",
+        runs: &[
+            "kubernetes --only idle --seconds 60 --rounds 1",
+            "kubernetes --only small --seconds 60",
+            "kubernetes --only threads --seconds 60",
+            "kubernetes --only large --seconds 30 --scale 0.025 --rate 0.25 --rounds 1",
+        ],
     },
 ];
 

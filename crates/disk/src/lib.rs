@@ -85,6 +85,8 @@ pub use pinned::PinnedDisk;
 pub use read_ahead::ReadAhead;
 pub use real::RealDisk;
 pub use renamed::*;
+#[doc(hidden)]
+pub use sim::FailureEffect;
 pub use sim::{
     CrashPolicy, Fault, FaultEvent, Operation, OperationKind, SECTOR_BYTES, SimDisk, Unsynced,
 };

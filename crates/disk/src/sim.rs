@@ -7,6 +7,6 @@ mod state;
 mod tree;
 
 pub use disk::SimDisk;
-pub use fault::{Fault, FaultEvent, Operation, OperationKind};
+pub use fault::{FailureEffect, Fault, FaultEvent, Operation, OperationKind};
 pub use file::SECTOR_BYTES;
 pub use state::{CrashPolicy, Unsynced};

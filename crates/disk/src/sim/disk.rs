@@ -1,6 +1,6 @@
 //! The simulated disk and its files.
 
-use super::fault::{Fault, FaultEvent, Operation, OperationKind};
+use super::fault::{FailureEffect, Fault, FaultEvent, Operation, OperationKind};
 use super::file::Content;
 use super::state::{CrashPolicy, State, Unsynced, flip_bit, io_error};
 use super::tree::{NodeId, Tree};
@@ -82,6 +82,18 @@ impl SimDisk {
     /// Injects a fault at random into operations of a kind, at this rate per million operations. A rate of 0 stops it.
     pub fn set_rate(&self, kind: OperationKind, fault: Fault, per_million: u32) {
         self.state.lock().plan.set_rate(kind, fault, per_million);
+    }
+
+    /// Sets the effect of the renames, removals and directory syncs that fail from now on.
+    #[doc(hidden)]
+    pub fn set_failure_effect(&self, effect: FailureEffect) {
+        self.state.lock().failure_effect = effect;
+    }
+
+    /// Makes each rename over an open file remove that file and fail, as on SMB. This outlasts a crash.
+    #[doc(hidden)]
+    pub fn refuse_to_replace_open_files(&self) {
+        self.state.lock().replaces_open_files = false;
     }
 
     /// Removes all planned faults and rates.
@@ -268,23 +280,27 @@ impl Disk for SimDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.begin(OperationKind::Rename, from)?;
-        self.state.lock().tree.rename(from, to)
+        let mut state = self.state.lock();
+        let fault = state.begin(OperationKind::Rename, from)?;
+        state.rename(from, to, fault)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.begin(OperationKind::Remove, path)?;
-        self.state.lock().tree.remove_file(path)
+        let mut state = self.state.lock();
+        let fault = state.begin(OperationKind::Remove, path)?;
+        state.change_names(fault, |tree| tree.remove_file(path))
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.begin(OperationKind::SyncDir, path)?;
-        self.state.lock().tree.sync_dir(path)
+        let mut state = self.state.lock();
+        let fault = state.begin(OperationKind::SyncDir, path)?;
+        state.change_names(fault, |tree| tree.sync_dir(path))
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
-        self.begin(OperationKind::Remove, path)?;
-        self.state.lock().tree.remove_dir(path)
+        let mut state = self.state.lock();
+        let fault = state.begin(OperationKind::Remove, path)?;
+        state.change_names(fault, |tree| tree.remove_dir(path))
     }
 
     /// Returns the capacity less the reserved sectors of all files, or `None` if no capacity is set.

@@ -96,6 +96,24 @@ impl Fault {
     }
 }
 
+/// Effect that a rename, a removal or a directory sync has although [`Fault::Fail`] hits it.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum FailureEffect {
+    /// Nothing changes.
+    #[default]
+    Nothing,
+    /// A rename removes the file that it would replace, and keeps its source, as on SMB. Other operations have their whole effect.
+    Half,
+    /// The operation has its whole effect, as when an NFS client has missed the response.
+    Whole,
+}
+
+impl FailureEffect {
+    /// All effects.
+    pub const ALL: [FailureEffect; 3] = [Self::Nothing, Self::Half, Self::Whole];
+}
+
 /// A fault that happened to an operation, a full disk, or a read of an unreadable sector.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FaultEvent {

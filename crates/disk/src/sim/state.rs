@@ -1,6 +1,6 @@
 //! State of a simulated disk, protected by one lock.
 
-use super::fault::{Fault, FaultEvent, FaultPlan, Operation, OperationKind};
+use super::fault::{FailureEffect, Fault, FaultEvent, FaultPlan, Operation, OperationKind};
 use super::file::{Content, SECTOR_BYTES};
 use super::tree::{NodeId, Tree};
 use quorate_random::SplitMix64;
@@ -62,6 +62,8 @@ pub(super) struct State {
     pub(super) fault_events: Vec<FaultEvent>,
     pub(super) next_handle: u64,
     pub(super) block_bytes: u64,
+    pub(super) failure_effect: FailureEffect,
+    pub(super) replaces_open_files: bool,
 }
 
 impl State {
@@ -79,6 +81,18 @@ impl State {
             fault_events: Vec::new(),
             next_handle: 0,
             block_bytes: 1,
+            failure_effect: FailureEffect::Nothing,
+            replaces_open_files: true,
+        }
+    }
+
+    /// Returns the state of a new disk that has the properties of this one.
+    fn successor(&self, seed: u64, tree: Tree) -> State {
+        State {
+            block_bytes: self.block_bytes,
+            capacity_bytes: self.capacity_bytes,
+            replaces_open_files: self.replaces_open_files,
+            ..State::new(seed, tree)
         }
     }
 
@@ -181,6 +195,45 @@ impl State {
         Ok(())
     }
 
+    /// Renames a file or directory. With `Fault::Fail`, it has the disk's [`FailureEffect`] and fails.
+    pub(super) fn rename(
+        &mut self,
+        from: &Path,
+        to: &Path,
+        fault: Option<Fault>,
+    ) -> io::Result<()> {
+        if fault == Some(Fault::Fail) {
+            // The injected error takes the place of any other one.
+            let _ = match self.failure_effect {
+                FailureEffect::Nothing => Ok(()),
+                FailureEffect::Half => self.tree.remove_file(to),
+                FailureEffect::Whole => self.tree.rename(from, to),
+            };
+            return Err(io_error());
+        }
+        if !self.replaces_open_files && self.tree.exists(from) && self.tree.is_open(to) {
+            self.tree.remove_file(to)?;
+            return Err(rustix::io::Errno::ACCESS.into());
+        }
+        self.tree.rename(from, to)
+    }
+
+    /// Runs a removal or a directory sync. With `Fault::Fail`, it has the disk's [`FailureEffect`] and fails.
+    pub(super) fn change_names(
+        &mut self,
+        fault: Option<Fault>,
+        change: impl FnOnce(&mut Tree) -> io::Result<()>,
+    ) -> io::Result<()> {
+        if fault != Some(Fault::Fail) {
+            return change(&mut self.tree);
+        }
+        if self.failure_effect != FailureEffect::Nothing {
+            // The injected error takes the place of any other one.
+            let _ = change(&mut self.tree);
+        }
+        Err(io_error())
+    }
+
     /// Makes a file durable. With `Fault::Fail`, it drops a random part of the unsynced sectors and fails.
     pub(super) fn sync(&mut self, id: NodeId, fault: Option<Fault>) -> io::Result<()> {
         let content = &mut self.tree.file_mut(id)?.content;
@@ -241,10 +294,7 @@ impl State {
     /// Returns the state after the process was killed: the same files, synced or not, without handles, locks and planned
     /// faults.
     pub(super) fn after_kill(&self) -> State {
-        let mut state = State::new(0, self.tree.with_closed_files());
-        state.block_bytes = self.block_bytes;
-        state.capacity_bytes = self.capacity_bytes;
-        state
+        self.successor(0, self.tree.with_closed_files())
     }
 
     /// Returns the state after a power loss in which `policy` chooses the unsynced items that survive.
@@ -272,10 +322,7 @@ impl State {
                 (tree, 0)
             }
         };
-        let mut state = State::new(seed, tree);
-        state.block_bytes = self.block_bytes;
-        state.capacity_bytes = self.capacity_bytes;
-        state
+        self.successor(seed, tree)
     }
 
     /// Returns the tree after a power loss. `choose` gets each item of `unsynced`, in that order, with its number of
@@ -368,7 +415,8 @@ impl CrashSampler<'_> {
 
 /// Returns true if a failed operation of this kind may have done a part of its work, which the operation itself simulates.
 fn can_fail_partially(kind: OperationKind) -> bool {
-    matches!(kind, OperationKind::Write | OperationKind::Sync)
+    use OperationKind::{Remove, Rename, Sync, SyncDir, Write};
+    matches!(kind, Write | Sync | Rename | Remove | SyncDir)
 }
 
 /// Returns the offset moved by a number of sectors, or `None` if it would be negative or overflow.

@@ -94,6 +94,12 @@ impl Tree {
         self.find(path).is_ok()
     }
 
+    /// Returns true if the path leads to a file with an open handle.
+    pub(super) fn is_open(&self, path: &Path) -> bool {
+        let file = self.find(path).and_then(|id| self.file(id));
+        file.is_ok_and(|file| file.handles > 0)
+    }
+
     pub(super) fn file(&self, id: NodeId) -> io::Result<&FileNode> {
         match self.nodes.get(&id) {
             Some(Node::File(file)) => Ok(file),

@@ -1,8 +1,8 @@
 //! Behaviour that only the simulated disk has.
 
 use quorate_disk::{
-    CrashPolicy, Disk, Fault, File, OpenMode, OperationKind, SECTOR_BYTES, SimDisk, Unsynced,
-    replace_atomic,
+    CrashPolicy, Disk, FailureEffect, Fault, File, OpenMode, OperationKind, SECTOR_BYTES, SimDisk,
+    Unsynced, replace_atomic,
 };
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -329,4 +329,36 @@ fn writes_of_killed_process_are_visible_but_not_durable() {
         content_after_crash(&disk, CrashPolicy::KeepNone),
         [1; SECTOR_BYTES]
     );
+}
+
+#[test]
+fn failed_rename_has_no_effect_half_of_it_or_all() {
+    let expected_files = [
+        (Some(b"new"), Some(b"old")),
+        (Some(b"new"), None),
+        (None, Some(b"new")),
+    ];
+    for (effect, (source, target)) in FailureEffect::ALL.into_iter().zip(expected_files) {
+        let disk = SimDisk::new(1);
+        let [from, to] = ["/from", "/to"].map(Path::new);
+        disk.poke(from, b"new".into()).unwrap();
+        disk.poke(to, b"old".into()).unwrap();
+        disk.set_failure_effect(effect);
+        disk.inject_next(OperationKind::Rename, Fault::Fail);
+        disk.rename(from, to).unwrap_err();
+        assert_eq!(disk.peek(from).ok(), source.map(Vec::from), "{effect:?}");
+        assert_eq!(disk.peek(to).ok(), target.map(Vec::from), "{effect:?}");
+    }
+}
+
+#[test]
+fn failed_removal_and_failed_directory_sync_may_have_their_effect() {
+    let (disk, _file) = disk_with_file(1);
+    disk.set_failure_effect(FailureEffect::Whole);
+    disk.inject_next(OperationKind::Remove, Fault::Fail);
+    disk.remove_file(Path::new(FILE)).unwrap_err();
+    disk.inject_next(OperationKind::SyncDir, Fault::Fail);
+    disk.sync_dir(Path::new("/d")).unwrap_err();
+    let after = disk.crash(&CrashPolicy::KeepNone);
+    assert!(!after.exists(Path::new(FILE)).unwrap());
 }

@@ -1,5 +1,6 @@
 //! Atomic replacement of a whole file.
 
+use crate::replace::{directory_of, stage_replacement};
 use crate::{Disk, OpenMode};
 use std::ffi::OsString;
 use std::io;
@@ -14,12 +15,12 @@ const TEMPORARY_SUFFIX: &str = ".tmp";
 /// `.tmp` file that a crash left is overwritten.
 ///
 /// # Errors
-/// Any I/O error. The file then has its old content, or the new one if only the last sync failed.
+/// Any I/O error. The file then has its old content or the new one. On SMB it may be missing if it was open; the new content is
+/// then in `<path>.replacement`.
 ///
 /// # Durability
 /// The new content and the name are durable when this returns.
 pub fn replace_atomic(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let parent = parent_of(path)?;
     let temporary = temporary_of(path)?;
     let file = disk.open(&temporary, OpenMode::CreateOrOpen)?;
     file.set_len(0)?;
@@ -27,20 +28,12 @@ pub fn replace_atomic(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Result<
     // The name must never lead to incomplete content, so the content is made durable before the rename.
     file.sync_all()?;
     drop(file);
-    disk.rename(&temporary, path)?;
-    disk.sync_dir(parent)
-}
-
-/// Returns the directory that holds `path`, which is `.` for a bare file name.
-fn parent_of(path: &Path) -> io::Result<&Path> {
-    match path.parent() {
-        Some(parent) if parent.as_os_str().is_empty() => Ok(Path::new(".")),
-        Some(parent) => Ok(parent),
-        None => Err(io::Error::new(
-            io::ErrorKind::InvalidInput,
-            "path has no parent directory",
-        )),
-    }
+    let source = match disk.exists(path)? {
+        true => stage_replacement(disk, &temporary, path)?,
+        false => temporary,
+    };
+    disk.rename(&source, path)?;
+    disk.sync_dir(directory_of(path))
 }
 
 /// Returns `<path>.tmp`.

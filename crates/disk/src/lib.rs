@@ -63,6 +63,8 @@ mod real;
 #[doc(hidden)]
 pub mod removed_file;
 mod renamed;
+#[doc(hidden)]
+pub mod replace;
 mod sim;
 mod spare;
 mod system;

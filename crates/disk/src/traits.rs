@@ -63,8 +63,8 @@ pub trait Disk: Send + Sync {
     /// Renames a file or directory. An existing file with the new name is replaced atomically.
     ///
     /// # Errors
-    /// `CrossesDevices` if the names are on different mounts, or any other I/O error. Both names are then unchanged, except on
-    /// NFS, where a repeated request may report an error after the first one has succeeded.
+    /// `CrossesDevices` if the names are on different mounts, or any other I/O error. The call may have had an effect all the
+    /// same: on NFS it may have succeeded, and on SMB it may have removed the file `to`, which cannot be replaced while it is open.
     ///
     /// # Durability
     /// The new name is durable only after [`Disk::sync_dir`]. A crash before that leaves the old names or the new ones, never

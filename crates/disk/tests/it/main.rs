@@ -8,4 +8,6 @@ mod pinned;
 #[cfg(test)]
 mod renamed;
 #[cfg(test)]
+mod replace;
+#[cfg(test)]
 mod simulated;

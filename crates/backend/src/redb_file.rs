@@ -14,6 +14,7 @@ use crate::superblock::CHUNKS_VERSION;
 use crate::table::{CONSISTENT_INDEX_KEY, TERM_KEY, Table};
 use bytes::Bytes;
 use quorate_disk::Disk;
+use quorate_disk::replace::finish_replacement;
 use redb::{
     Builder, Database, ReadableDatabase, StorageBackend, TableDefinition, WriteTransaction,
 };
@@ -77,16 +78,23 @@ impl RedbFile {
     /// | found | action |
     /// |---|---|
     /// | the file | open it |
+    /// | only the complete copy of a defragmentation | rename it, and open it |
     /// | no file | create it under a temporary name, sync it, rename it |
     /// | the temporary name | overwrite it: a crash or an error interrupted the creation of the file |
     pub(crate) fn open(disk: &dyn Disk, path: &Path, options: &Options) -> Result<Opened, Error> {
-        match PagedFile::open(disk, path, options) {
-            Err(Error::NotFound { .. }) if options.create => {
-                RedbFile::create(disk, path, options)?;
-                RedbFile::open_database(PagedFile::open(disk, path, options)?, options)
+        let not_found = match PagedFile::open(disk, path, options) {
+            Err(error @ Error::NotFound { .. }) => error,
+            found => return RedbFile::open_database(found?, options),
+        };
+        let io = |source| io_error(path, source);
+        let target = disk.resolve(path).map_err(io)?;
+        if !finish_replacement(disk, &target).map_err(io)? {
+            if !options.create {
+                return Err(not_found);
             }
-            found => RedbFile::open_database(found?, options),
+            RedbFile::create(disk, path, options)?;
         }
+        RedbFile::open_database(PagedFile::open(disk, path, options)?, options)
     }
 
     /// Creates an empty database under a temporary name, and renames it to `path`, durably.

@@ -14,6 +14,7 @@ use crate::state::StateRow;
 use crate::superblock::FORMAT_VERSION;
 use crate::table::{Table, TableRow, is_consistent_index_key};
 use bytes::Bytes;
+use quorate_disk::replace::{self, ReplaceError};
 use std::ops::{Bound, ControlFlow};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -157,11 +158,11 @@ impl DefragmentJob {
     /// - [`Error::Io`] and [`Error::Corrupt`] if the file cannot be read or the copy cannot be written, for example because the
     ///   disk is full.
     ///
-    /// After an error the database is unchanged and continues to work. There is one exception: if the directory cannot be synced
-    /// after the rename, the backend is poisoned, as after a failed flush.
+    /// After an error the database is unchanged and continues to work. There is one exception: if it is uncertain which of
+    /// the two files has the name, the backend is poisoned, as after a failed flush.
     ///
     /// # Durability
-    /// After a crash, the path has either the old file or the complete copy. Both have everything that was flushed.
+    /// After a crash, [`Backend::open`] finds either the old file or the complete copy. Both have everything that was flushed.
     pub fn step(mut self) -> Result<DefragmentStep, Error> {
         match self.advance()? {
             None => Ok(DefragmentStep::More(self)),
@@ -319,7 +320,8 @@ impl DefragmentJob {
         }
     }
 
-    /// Removes the copy. An error is ignored: a file that stays does no harm, and the next defragmentation overwrites it.
+    /// Removes the copy, unless it was staged under another name. An error is ignored: a file that stays does no harm, and the
+    /// next defragmentation overwrites it.
     fn remove(&self, path: &Path) {
         let _ = self.shared.disk.remove_file(path);
     }
@@ -393,13 +395,16 @@ impl Shared {
         }
         let io = |source| io_error(&path, source);
         let target = self.disk.resolve(&path).map_err(io)?;
-        self.disk.rename(&copy.path, &target).map_err(io)?;
-        // Until the directory is synced, a crash may leave the old file or the copy, so neither may get further writes.
-        // If the sync fails, the guard poisons the backend.
+        // Until the new name is durable, a start may find the old file or the copy, so neither may get further writes.
         let guard = PoisonGuard::new(self, &writer.file);
-        let parent = path.parent().filter(|parent| *parent != Path::new(""));
-        let directory = parent.unwrap_or(Path::new("."));
-        self.disk.sync_dir(directory).map_err(io)?;
+        match replace::replace_file(&*self.disk, &copy.path, &target) {
+            Ok(()) => {}
+            Err(ReplaceError::Unchanged(source)) => {
+                guard.disarm();
+                return Err(io(source));
+            }
+            Err(ReplaceError::InDoubt(source)) => return Err(io(source)),
+        }
         drop(owns_path);
         let old_file = std::mem::replace(&mut writer.file, Arc::clone(&copy.file));
         writer.state = state;

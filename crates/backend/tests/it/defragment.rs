@@ -6,7 +6,7 @@ use quorate_backend::{
     Backend, DefragmentJob, DefragmentOptions, DefragmentResult, DefragmentStep, Error, Identity,
     Options, Revision, Table, Thresholds,
 };
-use quorate_disk::{CrashPolicy, Disk, Fault, OperationKind, SimDisk};
+use quorate_disk::{CrashPolicy, Disk, FailureEffect, Fault, OperationKind, SimDisk};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -363,6 +363,55 @@ fn full_disk_stops_defragmentation_but_not_database() {
         check(&open(&disk).unwrap(), &model);
     }
     assert!(failed > test_size::pick(0, 20), "{failed}");
+}
+
+#[test]
+fn defragmentation_works_where_an_open_file_cannot_be_replaced() {
+    let disk = disk(1);
+    disk.refuse_to_replace_open_files();
+    let (backend, mut model) = filled(&disk);
+    assert!(defragment(&backend).unwrap().copied);
+    apply(&backend, &mut model, 401, 100);
+    flush(&backend);
+    drop(backend);
+    assert_eq!(disk.list(Path::new("/data")).unwrap(), ["db"]);
+    check(&open(&disk).unwrap(), &model);
+}
+
+/// The backend either refuses further writes, or they reach the file that is opened next.
+#[test]
+fn failed_change_of_a_name_costs_no_flushed_write() {
+    use OperationKind::{Remove, Rename, SyncDir};
+    for replaces_open_files in [true, false] {
+        let start = disk(1);
+        if !replaces_open_files {
+            start.refuse_to_replace_open_files();
+        }
+        let (_, model) = filled(&start);
+        let intact = start.kill();
+        intact.start_trace();
+        defragment(&open(&intact).unwrap()).unwrap();
+        let mut changes = intact.take_trace();
+        changes.retain(|operation| matches!(operation.kind, Rename | Remove | SyncDir));
+        for change in changes {
+            for effect in FailureEffect::ALL {
+                let disk = start.kill();
+                disk.set_failure_effect(effect);
+                disk.inject(change.index, Fault::Fail);
+                let backend = open(&disk).unwrap();
+                let _ = defragment(&backend);
+                let mut model = model.clone();
+                if !backend.is_poisoned() {
+                    apply(&backend, &mut model, 401, 100);
+                    flush(&backend);
+                }
+                drop(backend);
+                for policy in &POLICIES {
+                    check(&open(&disk.crash(policy)).unwrap(), &model);
+                }
+            }
+        }
+    }
 }
 
 #[test]

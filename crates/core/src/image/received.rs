@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_backend::{Applied, Backend, CONSISTENT_INDEX_KEY, TERM_KEY, Table, TableRow};
+use quorate_disk::replace::rename_over;
 use quorate_disk::{Disk, File, OpenMode};
 use quorate_snap::{HashStatus, ImageHash, ImageReader};
 
@@ -307,12 +308,11 @@ pub fn rename_received_for_removal(
 /// The old database may be open. Its existing handles continue to work.
 ///
 /// # Errors
-/// Returns an error if the image is damaged or the new database cannot be written. The old database is then still in
-/// place, except if only the new one could not be opened.
+/// Returns an error if the image is damaged or the new database cannot be written. The image then still exists, unless the
+/// new database is in place.
 ///
 /// # Durability
-/// After a crash there is either the whole old database, together with the image, or the whole new one. The image is
-/// deleted when this function returns.
+/// After a crash there is the image or the whole new database. The image is deleted when this function returns.
 pub fn install_image(
     disk: &Arc<dyn Disk>,
     snap_dir: &Path,
@@ -362,9 +362,8 @@ pub fn install_image_with(
     import_image_with(&image, &backend, import, pipeline)?;
     drop(backend);
     disk.resolve(&finished)
-        .and_then(|target| disk.rename(&unfinished, &target))
+        .and_then(|target| rename_over(&**disk, &unfinished, &target))
         .map_err(io_error_at(&finished))?;
-    disk.sync_dir(snap_dir).map_err(io_error_at(snap_dir))?;
     disk.remove_file(&image_path)
         .map_err(io_error_at(&image_path))?;
     Backend::open(disk.clone(), &finished, options).map_err(ImageError::Backend)
@@ -377,7 +376,7 @@ pub fn install_image_with(
 /// Returns the errors of [`install_image`].
 ///
 /// # Durability
-/// After a crash there are either both databases, or only the received one in place of the old one.
+/// After a crash the received database has its former name, or is in place of the old one.
 pub fn install_rows(
     disk: &Arc<dyn Disk>,
     snap_dir: &Path,
@@ -400,9 +399,8 @@ pub fn install_rows(
     drop(backend);
     // The database's name may be a symbolic link. The link stays, and its target is replaced.
     disk.resolve(&finished)
-        .and_then(|target| disk.rename(&received, &target))
+        .and_then(|target| rename_over(&**disk, &received, &target))
         .map_err(io_error_at(&finished))?;
-    disk.sync_dir(snap_dir).map_err(io_error_at(snap_dir))?;
     let image = snap_dir.join(image_file(index));
     if disk.exists(&image).map_err(io_error_at(&image))? {
         disk.remove_file(&image).map_err(io_error_at(&image))?;

@@ -228,10 +228,11 @@ impl TempFile {
         file
     }
 
-    /// Renames the file to `final_path` and syncs the directory. Deletes the file if the sync fails.
+    /// Renames the file to `final_path` and syncs the directory. Deletes the file if either fails.
     fn persist(&self, final_path: &Path) -> io::Result<()> {
-        self.disk.rename(&self.path, final_path)?;
-        self.disk.sync_dir(&self.snap_dir).inspect_err(|_| {
+        let renamed = self.disk.rename(&self.path, final_path);
+        let synced = renamed.and_then(|()| self.disk.sync_dir(&self.snap_dir));
+        synced.inspect_err(|_| {
             // The leader retries with a newer snapshot, so this file would otherwise stay until the next start.
             let _ = self.disk.remove_file(final_path);
         })
@@ -252,7 +253,7 @@ impl Drop for TempFile {
 }
 
 /// Renames the received image or database at `path` to the file name for `index`, the applied index of its state. Does
-/// nothing if it already has that name.
+/// nothing if it already has that name. If another file has it, that one stays, because it may be needed, and this one is deleted.
 ///
 /// # Errors
 /// Returns the error of the disk.
@@ -272,11 +273,14 @@ pub fn rename_received(
         image_file(index)
     };
     let final_path = snap_dir.join(name);
-    if final_path != path {
-        disk.rename(path, &final_path)?;
-        disk.sync_dir(snap_dir)?;
+    if final_path == path {
+        return Ok(());
     }
-    Ok(())
+    match disk.exists(&final_path)? {
+        true => disk.remove_file(path)?,
+        false => disk.rename(path, &final_path)?,
+    }
+    disk.sync_dir(snap_dir)
 }
 
 /// Renames the files of a received snapshot that is no longer needed. Returns the new paths, which the caller removes.

@@ -1,4 +1,4 @@
-use quorate_disk::{CrashPolicy, Fault, OperationKind, SimDisk};
+use quorate_disk::{CrashPolicy, FailureEffect, Fault, OperationKind, SimDisk};
 
 use super::*;
 
@@ -69,4 +69,23 @@ fn files_of_every_step_are_recognized_and_others_are_not() {
     assert!(is_received_file(&rows_file(1)) && is_received_file(UNFINISHED_FILE));
     let others = [BACKEND_FILE, "db", "0000000000000002-0000000000000005.snap"];
     assert!(!others.into_iter().any(is_received_file));
+}
+
+#[test]
+fn rename_that_fails_after_its_effect_leaves_no_image() {
+    let (disk, shared) = new_disk();
+    disk.set_failure_effect(FailureEffect::Whole);
+    disk.inject_next(OperationKind::Rename, Fault::Fail);
+    incoming(&shared, 1, &["image"]).persist(1).unwrap_err();
+    assert_eq!(names(&disk), [""; 0]);
+}
+
+#[test]
+fn image_with_a_newer_state_leaves_the_one_of_that_index_alone() {
+    let (disk, shared) = new_disk();
+    let needed = incoming(&shared, 1, &["needed"]).persist(6).unwrap();
+    let path = incoming(&shared, 2, &["second"]).persist(5).unwrap();
+    rename_received(&disk, Path::new(DIR), &path, 6).unwrap();
+    assert_eq!(names(&disk), [image_file(6)]);
+    assert!(disk.peek(&needed).unwrap().starts_with(b"needed"));
 }

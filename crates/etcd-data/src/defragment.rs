@@ -1,11 +1,12 @@
 //! Defragmentation of a database that is still etcd's.
-use std::io::Write;
+use std::io::{self, Write};
 use std::path::Path;
 
+use quorate_disk::replace::replace_file;
 use quorate_disk::{Disk, OpenMode};
 use quorate_snap::{ImageReader, ImageWriter};
 
-use crate::directories::{Directories, Format, exists, sync_dir};
+use crate::directories::{Directories, Format, exists};
 use crate::error::{Error, database_error, io_error};
 use crate::journal::Journal;
 use crate::to_etcd::{NewFile, WRITE_BYTES};
@@ -16,11 +17,12 @@ const COPY_FILE: &str = "db.tmp.0";
 /// Replaces the database of a stopped member of etcd with a copy without free pages, in the same format.
 ///
 /// # Errors
-/// See [`Error`]. The database is unchanged then.
+/// See [`Error`]. The database is unchanged then, or the next call or conversion puts the copy in its place.
 ///
 /// # Durability
 /// The copy is durable and in place when this returns.
 pub fn defragment_etcd(disk: &dyn Disk, dirs: &Directories) -> Result<(), Error> {
+    dirs.lock_and_finish_replacements(disk)?;
     let _locks = dirs.lock_existing(disk, OpenMode::ReadWrite)?;
     if exists(disk, &Journal::path(dirs))? {
         return Err(Error::Converting(dirs.data.clone()));
@@ -29,10 +31,11 @@ pub fn defragment_etcd(disk: &dyn Disk, dirs: &Directories) -> Result<(), Error>
     let copy = dirs.snap.join(COPY_FILE);
     // An earlier attempt may have left the file. An error is ignored here, because creating the file then fails too.
     let _ = disk.remove_file(&copy);
-    write_copy(disk, &path, &copy).inspect_err(|_| drop(disk.remove_file(&copy)))?;
-    disk.rename(&copy, &path)
-        .map_err(io_error("rename", &copy))?;
-    sync_dir(disk, &dirs.snap)
+    let replace = || replace_file(disk, &copy, &path).map_err(io::Error::from);
+    write_copy(disk, &path, &copy)
+        .and_then(|()| replace().map_err(io_error("replace", &path)))
+        // A copy that may be needed has another name.
+        .inspect_err(|_| drop(disk.remove_file(&copy)))
 }
 
 /// Checks the database at `path`, and writes its rows to the new file `copy`. A first pass computes the layout of the copy.

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
 use quorate_core::BACKEND_FILE;
+use quorate_disk::replace::{finish_replacements, interrupted_replacements};
 use quorate_disk::{Disk, File, OpenMode, read_exact_at};
 
 use crate::error::{Error, io_error};
@@ -124,6 +125,53 @@ impl Directories {
         }
     }
 
+    /// Returns a file that is missing because its replacement was interrupted, if there is one.
+    ///
+    /// # Errors
+    /// [`Error::Io`].
+    #[doc(hidden)]
+    pub fn find_interrupted_replacement(&self, disk: &dyn Disk) -> Result<Option<PathBuf>, Error> {
+        for dir in self.with_replaced_files() {
+            let missing = interrupted_replacements(disk, &dir).map_err(io_error("list", &dir))?;
+            if let Some(path) = missing.into_iter().next() {
+                return Ok(Some(path));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Finishes the replacements of files that a crash or a failure has interrupted. The caller holds the member's lock.
+    ///
+    /// # Errors
+    /// [`Error::Io`].
+    #[doc(hidden)]
+    pub fn finish_replacements(&self, disk: &dyn Disk) -> Result<(), Error> {
+        for dir in self.with_replaced_files() {
+            finish_replacements(disk, &dir).map_err(io_error("finish a replacement in", &dir))?;
+        }
+        Ok(())
+    }
+
+    /// Does the same as [`Self::finish_replacements`], and takes the locks if there is anything to do.
+    pub(crate) fn lock_and_finish_replacements(&self, disk: &dyn Disk) -> Result<(), Error> {
+        if self.find_interrupted_replacement(disk)?.is_none() {
+            return Ok(());
+        }
+        let _locks = self.lock_existing(disk, OpenMode::ReadWrite)?;
+        self.finish_replacements(disk)
+    }
+
+    /// Returns the directories in which files are replaced.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_replaced_files(&self) -> [PathBuf; 3] {
+        [
+            self.data.join("member"),
+            self.snap.clone(),
+            self.wal.clone(),
+        ]
+    }
+
     pub(crate) fn log_missing(&self) -> Error {
         Error::LogMissing {
             wal_dir: self.wal.clone(),
@@ -213,10 +261,12 @@ fn parse_hex(text: &str) -> Option<u64> {
 /// such as an operator's copies, are never moved.
 pub(crate) fn is_member_file(name: &str) -> bool {
     // `#` stands for a decimal number, and `%` for 16 hexadecimal digits.
-    const PATTERNS: [&str; 27] = [
+    const PATTERNS: [&str; 31] = [
         ETCD_DATABASE_FILE,
         "db.tmp",
         "db.tmp.#",
+        "db.replacement",
+        "db.displaced.#",
         "tmp#",
         "#.tmp",
         "%-%.wal",
@@ -234,6 +284,8 @@ pub(crate) fn is_member_file(name: &str) -> bool {
         "quorate.db.defrag",
         "quorate.db.defrag.new",
         "quorate.db.new",
+        "quorate.db.replacement",
+        "quorate.db.displaced.#",
         "%.state.db",
         "%.state.db.tmp",
         "#.state.db.tmp",

@@ -133,6 +133,7 @@ pub fn take_over_if(
     progress: &mut dyn FnMut(Progress<'_>),
     check: &MemberCheck<'_>,
 ) -> Result<Option<TakeOver>, Error> {
+    dirs.lock_and_finish_replacements(&**disk)?;
     if dirs.lacks_link(&**disk)? {
         let _locks = dirs.lock_existing(&**disk, OpenMode::ReadWrite)?;
         if let Some(path) = &dirs.unlink_database(&**disk)? {

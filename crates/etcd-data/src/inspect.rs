@@ -101,6 +101,9 @@ fn start_action(
     inspection: &mut Inspection,
 ) -> Result<StartAction, Error> {
     let _locks = dirs.lock_existing(&**disk, OpenMode::Read)?;
+    if dirs.find_interrupted_replacement(&**disk)?.is_some() {
+        return Ok(StartAction::Recover);
+    }
     if Journal::read(&**disk, dirs)?.is_some() {
         return Ok(StartAction::CompleteConversion);
     }

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_backend::{Backend, ReadTxn, Scanner, Table, TableRow};
 use quorate_core::BboltEncoder;
+use quorate_disk::replace::stage_replacement;
 use quorate_disk::{CopyOnWriteDisk, Disk, OpenMode};
 use quorate_snap::ImageHash;
 use quorate_wal::{SalvagedLog, Wal};
@@ -105,20 +106,23 @@ pub(crate) fn find_damage(disk: &Arc<dyn Disk>, path: &Path) -> Findings {
 /// - [`Error::NotSalvageable`] if the damage is in anything but keys and values: the file's header, leases, users or members.
 ///
 /// # Durability
-/// The new database is durable and in place when this returns. After a crash between its two renames the member has no database;
-/// the next call then starts again from the kept file.
+/// The new database is durable and in place when this returns. After a crash, a start finds the damaged database or the new one.
 pub fn salvage(
     disk: &Arc<dyn Disk>,
     dirs: &Directories,
     is_forced: bool,
 ) -> Result<Option<Salvaged>, Error> {
     let _locks = dirs.lock_existing(&**disk, OpenMode::ReadWrite)?;
+    dirs.finish_replacements(&**disk)?;
     if exists(&**disk, &Journal::path(dirs))? {
         return Err(Error::Converting(dirs.data.clone()));
     }
     let path = dirs.database(Format::Quorate);
     let unfinished = dirs.snap.join(UNFINISHED_FILE);
-    let rename = |from: &Path, to: &Path| disk.rename(from, to).map_err(io_error("rename", from));
+    let rename = |from: &Path, to: &Path| {
+        disk.rename(from, to).map_err(io_error("rename", from))?;
+        sync_dir(&**disk, &dirs.snap)
+    };
     // `path` may be a link. `file` is its target, which is the one to replace.
     let file = disk.resolve(&path).map_err(io_error("look for", &path))?;
     // The damaged file will be kept under the first free name `quorate.db.damaged.N`.
@@ -126,12 +130,6 @@ pub fn salvage(
     let kept_path = |number: u32| path.with_extension(format!("db.damaged.{number}"));
     while exists(&**disk, &kept_path(number))? {
         number += 1;
-    }
-    // After a crash between the two renames below, the last kept file is put back, and the salvage starts again.
-    let was_interrupted = exists(&**disk, &unfinished)? && number > 1 && !exists(&**disk, &path)?;
-    if was_interrupted {
-        number -= 1;
-        rename(&kept_path(number), &file)?;
     }
     remove_if_exists(&**disk, &unfinished)?;
     if find_format(&**disk, dirs)? != Some(Format::Quorate) {
@@ -152,9 +150,10 @@ pub fn salvage(
         let _ = disk.remove_file(&unfinished);
     })?;
     salvaged.kept = kept_path(number);
+    let staged = stage_replacement(&**disk, &unfinished, &file).map_err(io::Error::from);
+    let staged = staged.map_err(io_error("rename", &unfinished))?;
     rename(&file, &salvaged.kept)?;
-    rename(&unfinished, &file)?;
-    sync_dir(&**disk, &dirs.snap)?;
+    rename(&staged, &file)?;
     Ok(Some(salvaged))
 }
 

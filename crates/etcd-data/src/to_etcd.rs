@@ -50,6 +50,7 @@ pub(crate) struct StoppedMember {
 /// # Durability
 /// The new files are durable and in place when this returns.
 pub fn to_etcd(disk: &Arc<dyn Disk>, dirs: &Directories) -> Result<MemberState, Error> {
+    dirs.lock_and_finish_replacements(&**disk)?;
     let completed = complete_interrupted(&**disk, dirs, || {})?;
     let mut locks = dirs.lock_existing(&**disk, OpenMode::ReadWrite)?;
     // Another process may have begun a conversion before the locks were acquired.

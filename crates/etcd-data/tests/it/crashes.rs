@@ -1,8 +1,8 @@
 //! Tests of a crash or an error at every operation of a conversion.
 use std::path::Path;
 
-use quorate_disk::{CrashPolicy, Fault, OperationKind, SimDisk};
-use quorate_etcd_data::{Error, Format, drop_etcd_files, inspect, to_etcd};
+use quorate_disk::{CrashPolicy, FailureEffect, Fault, OperationKind, SimDisk};
+use quorate_etcd_data::{Error, Format, defragment_etcd, drop_etcd_files, inspect, to_etcd};
 
 use crate::recorded::{Member, dirs};
 
@@ -173,4 +173,46 @@ fn error_of_any_operation_is_reported_and_the_next_start_succeeds() {
         }
         assert_eq!(member.content(), expected, "operation {at}");
     }
+}
+
+/// Lets each change of a name in a run fail with each effect, also where an open file cannot be replaced. The next start must
+/// find the content of the recording.
+fn fail_each_change_of_a_name(recording: &str, run: impl Fn(&Member)) {
+    use OperationKind::{Remove, Rename, SyncDir};
+    let converted = Member::recorded(recording);
+    converted.take_over().unwrap();
+    let expected = converted.content();
+    for replaces_open_files in [true, false] {
+        let start = Member::recorded(recording).disk;
+        if !replaces_open_files {
+            start.refuse_to_replace_open_files();
+        }
+        let intact = Member { disk: start.kill() };
+        intact.disk.start_trace();
+        run(&intact);
+        let mut changes = intact.disk.take_trace();
+        changes.retain(|operation| matches!(operation.kind, Rename | Remove | SyncDir));
+        for change in test_size::sample(5, changes) {
+            for effect in [FailureEffect::Half, FailureEffect::Whole] {
+                let member = Member { disk: start.kill() };
+                member.disk.set_failure_effect(effect);
+                member.disk.inject(change.index, Fault::Fail);
+                run(&member);
+                member.take_over().unwrap();
+                assert_eq!(member.content(), expected, "{change:?} {effect:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn failed_change_of_a_name_in_a_take_over_loses_nothing() {
+    fail_each_change_of_a_name("killed-3.6", run_take_over);
+}
+
+#[test]
+fn failed_change_of_a_name_in_a_defragmentation_loses_nothing() {
+    fail_each_change_of_a_name("killed-3.6", |member| {
+        let _ = defragment_etcd(&member.disk, &dirs());
+    });
 }

@@ -116,8 +116,9 @@ impl World {
     fn read_facts(&self, number: u64, may_skip_wal: bool) -> Facts {
         let machine = &self.machines[&number];
         // Faults of reads are for the start.
-        let copy = machine.data_dir(machine.disk.crash(&CrashPolicy::KeepAll));
-        let mut facts = copy.read(may_skip_wal).unwrap_or_default();
+        let mut copy = machine.data_dir(machine.disk.crash(&CrashPolicy::KeepAll));
+        let read = copy.lock().and_then(|()| copy.read(may_skip_wal));
+        let mut facts = read.unwrap_or_default();
         let mut voters = self.members();
         voters.retain(|m| !m.is_learner && m.id != machine.member_id.0);
         if voters.len() > 1 && facts.copy.is_some() {

@@ -10,6 +10,7 @@ use quorate_core::{
     BACKEND_FILE, Cluster, ClusterMember, RecoveredLog, Stores, image_file, is_received_file,
     mark_new_history, received_file,
 };
+use quorate_disk::replace::remove_leftovers;
 use quorate_disk::{Disk, File, OpenMode, create_dir_durable};
 use quorate_proto::raftpb::{ConfChange, ConfChangeType, ConfState};
 use quorate_proto::{ClusterId, MemberId};
@@ -142,7 +143,11 @@ pub(crate) fn open_with_lock(
     }
     let lock = match lock {
         Some(lock) => lock,
-        None => lock_directory(disk, &options.data_dir)?,
+        None => {
+            let lock = lock_directory(disk, &options.data_dir)?;
+            finish_replacements(&**disk, options)?;
+            lock
+        }
     };
     durability::sync_names_and_notes(&**disk, options)?;
     // Files that a killed start left behind may not be a log yet.
@@ -173,6 +178,12 @@ pub(crate) fn open_with_lock(
     // A log that ends before the database is advanced to it where that is safe. Otherwise the next check rejects it.
     continue_short_log(&backend, &mut wal, &mut recovered, options.alone)?;
     let mut log = check_log_matches_backend(&backend, recovered)?;
+    // Only now is it proven that the member needs no other version of its files.
+    for dir in etcd_files::directories(options).with_replaced_files() {
+        if let Err(error) = remove_leftovers(&**disk, &dir) {
+            tracing::warn!(path = %dir.display(), %error, "cannot remove an outdated version of a file");
+        }
+    }
     if may_shrink {
         backend = shrink_if_disk_is_full(&snapshot_dir, backend).map_err(Error::Backend)?;
     }
@@ -200,6 +211,12 @@ pub(crate) fn open_with_lock(
         place: snapshot_dir,
         lock,
     })
+}
+
+/// Puts the files in their place whose replacement was interrupted. The caller holds the lock.
+pub(crate) fn finish_replacements(disk: &dyn Disk, options: &Options) -> Result<(), Error> {
+    let finished = etcd_files::directories(options).finish_replacements(disk);
+    finished.map_err(Error::TakeOver)
 }
 
 /// Makes a member the only one of its cluster, and marks the data directory as the start of a new history, because

@@ -150,14 +150,15 @@ impl DataDir {
         }
     }
 
-    /// Pins the directories that exist, and takes the lock if a member has ever run here. Creates nothing.
+    /// Pins the directories that exist, and takes the lock if a member has ever run here. Creates nothing, but finishes the
+    /// interrupted replacement of a file.
     ///
     /// # Errors
     /// [`Error::InUse`], or an error of the disk.
     pub fn lock(&mut self) -> Result<(), Error> {
         self.pin_dirs()?;
         if self.lock.is_none() && exists(&self.disk, &self.member_dir().join(LOCK_FILE))? {
-            self.lock = Some(lock_directory(&self.disk, self.path())?);
+            self.take_lock()?;
         }
         Ok(())
     }
@@ -168,8 +169,15 @@ impl DataDir {
             let dir = self.member_dir();
             create_dir_durable(&*self.disk, &dir).map_err(disk_error("create", &dir))?;
             self.pin_dirs()?;
-            self.lock = Some(lock_directory(&self.disk, self.path())?);
+            self.take_lock()?;
         }
+        Ok(())
+    }
+
+    fn take_lock(&mut self) -> Result<(), Error> {
+        let lock = lock_directory(&self.disk, self.path())?;
+        bootstrap::finish_replacements(&*self.disk, &self.options)?;
+        self.lock = Some(lock);
         Ok(())
     }
 

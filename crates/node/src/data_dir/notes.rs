@@ -6,6 +6,7 @@ use std::path::Path;
 use quorate_backend::crc32c_append;
 use quorate_config::PeerUrlsByName;
 use quorate_core::Lineage;
+use quorate_disk::replace::cancel_replacement;
 use quorate_disk::{Disk, OpenMode, read_exact_at, replace_atomic};
 use quorate_wal::Identity;
 use serde::de::DeserializeOwned;
@@ -148,6 +149,7 @@ pub(super) fn write_checked(
 pub(crate) fn remove(disk: &dyn Disk, data_dir: &Path, name: &str) -> Result<(), Error> {
     let dir = data_dir.join("member");
     let path = dir.join(name);
+    cancel_replacement(disk, &path).map_err(disk_error("remove", &path))?;
     match disk.remove_file(&path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
         removed => removed

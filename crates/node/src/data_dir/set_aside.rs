@@ -11,6 +11,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use quorate_core::{Lineage, Relation, backend_path, unmark_new_history};
+use quorate_disk::replace::cancel_replacement;
 use quorate_disk::{Disk, OpenMode, create_dir_durable};
 use quorate_proto::{ClusterId, MemberId};
 use quorate_wal::Wal;
@@ -204,6 +205,7 @@ impl DataDir {
     pub(crate) fn keep_previous_copy(&self) -> io::Result<()> {
         let old = self.disk.resolve(&backend_path(self.path()))?;
         if self.disk.exists(&old)? {
+            cancel_replacement(&*self.disk, &old)?;
             self.rename_database(&old, PREVIOUS_COPY_FILE)?;
         }
         self.disk.sync_dir(&self.snap_dir())
@@ -254,6 +256,7 @@ impl DataDir {
             if !disk.exists(&old)? {
                 return Ok(());
             }
+            cancel_replacement(disk, &old)?;
             let file_bytes = disk.open(&old, OpenMode::Read).and_then(|file| file.len());
             let has_room = match disk.free_space(&self.snap_dir()) {
                 Ok(Some(free)) => file_bytes.is_ok_and(|bytes| free.bytes / 2 >= bytes),

@@ -51,16 +51,24 @@ impl Check {
         OpenArchive::open(config)?;
         let options = bootstrap_options(config, ctx.budgets, Start::Restart);
         let disk = Arc::new(PinnedDisk::default());
-        let is_in_use = quorate_etcd_data::is_in_use(&*disk, &etcd_files::directories(&options));
+        let dirs = etcd_files::directories(&options);
+        let is_in_use = quorate_etcd_data::is_in_use(&*disk, &dirs);
         let mut dir = DataDir::new(disk.clone(), options);
         checks::check_writable([&config.wal_dir(), &dir.snap_dir()])?;
-        let is_of_etcd =
-            quorate_etcd_data::needs_take_over(&*disk, &etcd_files::directories(dir.options()));
+        let is_of_etcd = quorate_etcd_data::needs_take_over(&*disk, &dirs);
         if is_in_use && !is_of_etcd {
             self.lines.push(
                 "A member is running on this data directory. Startup would wait for it to exit."
                     .to_owned(),
             );
+            self.unchecked.push("the files and the startup plan");
+            return Ok(());
+        }
+        if let Ok(Some(path)) = dirs.find_interrupted_replacement(&*disk) {
+            self.lines.push(format!(
+                "The replacement of {} was interrupted. Startup would finish it.",
+                path.display()
+            ));
             self.unchecked.push("the files and the startup plan");
             return Ok(());
         }

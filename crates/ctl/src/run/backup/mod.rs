@@ -123,9 +123,15 @@ async fn restore(location: Location, flags: &Flags, file: PathBuf) -> Outcome {
     let summary = location
         .read(move |opened| write_snapshot(opened, target, bump, version, &dir, &output))
         .await?;
-    RealDisk
-        .rename(&part, &file)
-        .map_err(|e| Failure::error(format!("cannot write {}: {e}", file.display())))?;
+    if let Err(error) = RealDisk.rename(&part, &file) {
+        // The failed rename may have removed the previous file.
+        let _ = temp.keep();
+        return Err(Failure::error(format!(
+            "cannot write {}: {error}; the snapshot is in {}",
+            file.display(),
+            part.display()
+        )));
+    }
     // An error is ignored, because some directories cannot be opened or synced.
     let _ = RealDisk.sync_dir(parent);
     print(format!("{summary}Snapshot saved at {}\n", file.display()).as_bytes());

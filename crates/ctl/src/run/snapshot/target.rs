@@ -142,8 +142,8 @@ impl Target {
     }
 
     /// Syncs the backup if the target supports that. Then renames the temporary file, if any, to its final path and
-    /// syncs its directory.
-    pub(super) fn finish(&self) -> Result<(), String> {
+    /// syncs its directory. A complete backup is never removed, because a failed rename may have removed the previous one.
+    pub(super) fn finish(&mut self) -> Result<(), String> {
         let Some(file) = &self.file else {
             return Ok(());
         };
@@ -152,11 +152,11 @@ impl Target {
             Err(e) if self.rename_to.is_none() && e.kind() == io::ErrorKind::InvalidInput => {}
             synced => synced.map_err(|e| format!("could not fsync snapshot: {e}"))?,
         }
-        let Some((part, path)) = &self.rename_to else {
+        let Some((part, path)) = self.rename_to.take() else {
             return Ok(());
         };
         let (from, to) = (part.display(), path.display());
-        fs::rename(part, path).map_err(|e| format!("could not rename {from} to {to} ({e})"))?;
+        fs::rename(&part, &path).map_err(|e| format!("could not rename {from} to {to} ({e})"))?;
         // An error is ignored, because some directories cannot be opened or synced. etcdctl does not sync the directory
         // at all.
         let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
@@ -164,7 +164,7 @@ impl Target {
         Ok(())
     }
 
-    /// Removes the temporary file.
+    /// Removes the temporary file, unless it is complete.
     pub(super) fn abandon(&self) {
         if let Some(part) = self.temp_path() {
             // An error is ignored, since the name shows that the file is not a complete backup.
@@ -279,6 +279,17 @@ mod tests {
         assert_eq!(fs::read(&file).unwrap(), b"new");
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 2);
         assert!(Target::open(dir.path()).unwrap_err().contains("directory"));
+    }
+
+    #[test]
+    fn complete_backup_is_kept_if_its_rename_fails() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("file");
+        let mut target = Target::open(&file).unwrap();
+        fs::create_dir(&file).unwrap();
+        assert!(target.finish().unwrap_err().contains("file.part"));
+        target.abandon();
+        assert!(dir.path().join("file.part").exists());
     }
 
     #[test]

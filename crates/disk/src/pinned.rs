@@ -29,9 +29,16 @@ pub struct PinnedDisk {
 struct Names {
     dirs: BTreeMap<PathBuf, Arc<PinnedDir>>,
     /// The files that are open for writing. Only a rename or a removal by this disk changes their paths here.
-    files: Vec<(PathBuf, Weak<std::fs::File>)>,
+    files: Vec<(PathBuf, OpenFile)>,
     /// The links within one directory that this disk has followed, with their targets.
     links: BTreeMap<PathBuf, PathBuf>,
+}
+
+#[derive(Clone, Debug)]
+struct OpenFile {
+    handle: Weak<std::fs::File>,
+    /// False if the link count was 0 at the opening. Some file systems in user space report no link counts.
+    has_link_count: bool,
 }
 
 #[derive(Debug)]
@@ -79,19 +86,21 @@ impl PinnedDisk {
     #[must_use]
     pub fn find_lost_file(&self, paths_of: impl Fn(&Path) -> Vec<PathBuf>) -> Option<PathBuf> {
         let files = self.names.lock().files.clone();
-        for (path, handle) in files {
+        for (path, open_file) in files {
             let paths = paths_of(&path);
             if paths.is_empty() {
                 continue;
             }
-            let Some(file) = handle.upgrade() else {
+            let Some(file) = open_file.handle.upgrade() else {
                 continue;
             };
+            // On SMB, the name of a deleted file may lead to it until it is closed.
+            let is_deleted = open_file.has_link_count && has_no_links(&file);
             let leads_elsewhere =
                 |path: &PathBuf| leads_to(&self.absolute(path), &*file) == Some(false);
-            let is_unreachable = paths.iter().all(leads_elsewhere);
+            let is_unreachable = is_deleted || paths.iter().all(leads_elsewhere);
             // This disk may have renamed or removed the file meanwhile.
-            if is_unreachable && self.names.lock().has_file(&path, &handle) {
+            if is_unreachable && self.names.lock().has_file(&path, &open_file) {
                 return Some(path);
             }
         }
@@ -170,9 +179,15 @@ impl PinnedDisk {
         let file = RealFile::new(self.open_std(path, mode)?);
         if mode != OpenMode::Read {
             let name = self.resolve(path)?;
+            let open_file = OpenFile {
+                handle: Arc::downgrade(&file.0),
+                has_link_count: !has_no_links(&file.0),
+            };
             let mut names = self.names.lock();
-            names.files.retain(|(_, file)| file.strong_count() > 0);
-            names.files.push((name, Arc::downgrade(&file.0)));
+            names
+                .files
+                .retain(|(_, file)| file.handle.strong_count() > 0);
+            names.files.push((name, open_file));
         }
         Ok(file)
     }
@@ -193,8 +208,11 @@ impl PinnedDisk {
             return;
         };
         let files = self.names.lock().files.clone();
-        for (former_path, handle) in files {
-            let open_stat = handle.upgrade().and_then(|file| fstat(&*file).ok());
+        for (former_path, open_file) in files {
+            let open_stat = open_file
+                .handle
+                .upgrade()
+                .and_then(|file| fstat(&*file).ok());
             let is_same_file = open_stat.is_some_and(|stat| identity(stat) == identity(named_stat));
             if is_same_file && former_path != path {
                 let mut names = self.names.lock();
@@ -336,20 +354,20 @@ impl Disk for PinnedDisk {
 
 impl Names {
     /// Forgets a name that is about to change. Returns the open files that have it.
-    fn forget(&mut self, path: &Path) -> Vec<Weak<std::fs::File>> {
+    fn forget(&mut self, path: &Path) -> Vec<OpenFile> {
         self.links.remove(path);
         let taken = self.files.extract_if(.., |(known, _)| known == path);
         taken.map(|(_, file)| file).collect()
     }
 
-    fn remember(&mut self, path: &Path, files: Vec<Weak<std::fs::File>>) {
+    fn remember(&mut self, path: &Path, files: Vec<OpenFile>) {
         let named = files.into_iter().map(|file| (path.to_owned(), file));
         self.files.extend(named);
     }
 
-    fn has_file(&self, path: &Path, handle: &Weak<std::fs::File>) -> bool {
+    fn has_file(&self, path: &Path, wanted: &OpenFile) -> bool {
         let mut files = self.files.iter();
-        files.any(|(known, file)| known == path && file.ptr_eq(handle))
+        files.any(|(known, file)| known == path && file.handle.ptr_eq(&wanted.handle))
     }
 }
 
@@ -368,6 +386,11 @@ impl Found<'_> {
 
 fn identity(stat: Stat) -> impl PartialEq {
     (stat.st_dev, stat.st_ino)
+}
+
+/// Returns true if the link count of an open file is known to be 0.
+fn has_no_links(file: &std::fs::File) -> bool {
+    fstat(file).is_ok_and(|stat| stat.st_nlink == 0)
 }
 
 /// Returns true if a path with its usual meaning leads to an open file or directory; `None` if that cannot be found out.

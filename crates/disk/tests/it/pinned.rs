@@ -109,3 +109,19 @@ fn concurrent_replacements_are_never_taken_for_a_loss() {
         }
     });
 }
+
+/// Like the name of a deleted file on SMB, a link in `/proc` still leads to the file.
+#[test]
+fn open_file_without_links_is_lost_although_a_path_leads_to_it() {
+    use std::os::fd::AsRawFd as _;
+    let top = tempfile::tempdir().unwrap();
+    let (disk, dir) = pinned_in(top.path());
+    let name = dir.join("name");
+    let _open = disk.open(&name, OpenMode::Create).unwrap();
+    let reader = fs::File::open(&name).unwrap();
+    let lingering = PathBuf::from(format!("/proc/self/fd/{}", reader.as_raw_fd()));
+    let find_lost = || disk.find_lost_file(|_| vec![lingering.clone()]);
+    assert_eq!(find_lost(), None);
+    fs::remove_file(&name).unwrap();
+    assert_eq!(find_lost(), Some(name));
+}

@@ -3,6 +3,7 @@
 //! The WAL uses it, because writing through the page cache costs extra memory and a writeback.
 
 use crate::error_hints::explain_write;
+use crate::locks::read_despite_lock;
 use crate::real::RealFile;
 use crate::{File, Mapped, system};
 use parking_lot::Mutex;
@@ -188,7 +189,8 @@ impl DirectFile {
         let mut filled = 0;
         while filled < into.len() {
             let at = end_position(position, filled)?;
-            match self.file.0.read_at(&mut into[filled..], at) {
+            let rest = &mut into[filled..];
+            match read_despite_lock(&self.file.0, |file| file.read_at(rest, at)) {
                 Ok(0) => break,
                 Ok(count) => filled += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}

@@ -48,6 +48,17 @@ pub(crate) fn explain_write(file: &File, error: io::Error) -> io::Error {
     }
 }
 
+/// Adds the likely cause to the error of a read that was refused although the file is open. Returns other errors unchanged.
+pub(crate) fn explain_read(error: io::Error) -> io::Error {
+    match error.kind() {
+        ErrorKind::PermissionDenied => append_hint(
+            &error,
+            "another process may hold the file's lock, which also blocks reads on SMB",
+        ),
+        _ => error,
+    }
+}
+
 /// Adds to the error of a file system without locks why they are needed. Returns other errors unchanged.
 pub(crate) fn explain_lock(error: io::Error) -> io::Error {
     match error.kind() {

@@ -54,6 +54,7 @@ mod direct;
 mod directory;
 mod error_hints;
 mod location;
+mod locks;
 mod mapped;
 mod no_sync;
 mod open_misses;

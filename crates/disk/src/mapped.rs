@@ -27,6 +27,12 @@ impl Mapped {
         if len == 0 {
             return Ok(Mapped::from_bytes(Vec::new()));
         }
+        // The map of a handle that may not read the file would work only as long as its pages are cached.
+        if let Err(error) = file.read_at(&mut [0], 0)
+            && error.kind() == io::ErrorKind::PermissionDenied
+        {
+            return Err(error);
+        }
         match map_file(file) {
             Ok(map) => {
                 // Populating the map fails if a block is unreadable, but also on any Linux before 5.14. Plain reads

@@ -2,6 +2,7 @@
 
 use crate::error_hints::{explain, explain_lock, explain_write};
 use crate::location::{Location, with_direct_io};
+use crate::locks::{self, read_despite_lock};
 use crate::open_misses::OpenMisses;
 use crate::{Disk, File, FreeSpace, Mapped, OpenMode, system};
 use rustix::fs::{Access, AtFlags, CWD, accessat};
@@ -154,7 +155,7 @@ impl File for RealFile {
     }
 
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
-        let result = self.0.read_at(buf, offset);
+        let result = read_despite_lock(&self.0, |file| file.read_at(buf, offset));
         self.1.count_ordinary_read();
         result
     }
@@ -218,10 +219,11 @@ impl File for RealFile {
     }
 
     fn map(&self) -> io::Result<Mapped> {
-        Mapped::map(&self.0)
+        read_despite_lock(&self.0, Mapped::map)
     }
 
     fn try_lock(&self) -> io::Result<bool> {
+        locks::register(&self.0);
         let locked = match self.0.try_lock() {
             // NFS grants an exclusive lock only to a handle that can write. A shared one still excludes all writers.
             Err(TryLockError::Error(error))

@@ -289,7 +289,8 @@ pub trait File: Send + Sync {
 
     /// Acquires the exclusive lock of the file if it is free. The lock is released when the handle is dropped.
     ///
-    /// On NFS, handles of [`OpenMode::Read`] share the lock with each other, and exclude only those that can write.
+    /// On NFS, handles of [`OpenMode::Read`] share the lock with each other, and exclude only those that can write. On SMB,
+    /// other processes cannot read a locked file.
     ///
     /// # Errors
     /// Any I/O error. If another handle holds the lock, the result is `Ok(false)`.

@@ -87,6 +87,7 @@ impl RedbStorage {
         }
         let damage = self.pages.damage();
         match (self.failure.get(), &error) {
+            (_, Error::Io { source, .. }) if quorate_disk::is_refusal(source) => {}
             (Some(ReadFailure::Unreadable(extent)), Error::Io { .. }) => {
                 damage.add_unreadable(*extent, &error, wanted);
             }

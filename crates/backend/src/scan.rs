@@ -84,21 +84,27 @@ impl Scanner {
             applied: Applied::default(),
             survey: Survey::default(),
         };
-        let commit = scanner.trees.commit;
-        for (name, definition) in scanner.rows(commit.tables)? {
+        let surveyed = scanner.survey_file();
+        scanner.trees.file.check_not_refused()?;
+        surveyed.map(|()| scanner)
+    }
+
+    fn survey_file(&mut self) -> Result<(), Error> {
+        let commit = self.trees.commit;
+        for (name, definition) in self.rows(commit.tables)? {
             if let Some(root) = commit.table_root(&definition) {
                 let name = String::from_utf8_lossy(&name).into_owned();
-                scanner.roots.insert(name, root);
+                self.roots.insert(name, root);
             }
         }
-        scanner.values = ValueReader::new(scanner.root(CHUNKS_TABLE));
-        let state_rows = BTreeMap::from_iter(scanner.rows(scanner.root(STATE_TABLE))?);
+        self.values = ValueReader::new(self.root(CHUNKS_TABLE));
+        let state_rows = BTreeMap::from_iter(self.rows(self.root(STATE_TABLE))?);
         let row_or_empty = |key: &[u8]| state_rows.get(key).map_or(&[][..], |row| row);
         let state = StateRow::decode(row_or_empty(STATE_KEY));
-        let state = state.ok_or_else(|| scanner.error(None, &"bad state row"))?;
-        scanner.applied = state.with_digest(row_or_empty(DIGEST_KEY)).applied;
-        scanner.survey = Survey::run(&mut scanner);
-        Ok(scanner)
+        let state = state.ok_or_else(|| self.error(None, &"bad state row"))?;
+        self.applied = state.with_digest(row_or_empty(DIGEST_KEY)).applied;
+        self.survey = Survey::run(self);
+        Ok(())
     }
 
     /// Returns the cluster and the member that the file belongs to.

@@ -40,6 +40,19 @@ pub fn is_unreadable(error: &io::Error) -> bool {
     )
 }
 
+/// Returns true if the host has refused a call, so that the error says nothing about the content of the file.
+#[must_use]
+pub fn is_refusal(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        ErrorKind::OutOfMemory
+            | ErrorKind::PermissionDenied
+            | ErrorKind::QuotaExceeded
+            | ErrorKind::ReadOnlyFilesystem
+            | ErrorKind::StorageFull
+    )
+}
+
 /// Adds the free space to the error of a write if the disk is full. Returns other errors unchanged.
 pub(crate) fn explain_write(file: &File, error: io::Error) -> io::Error {
     match (error.kind(), rustix::fs::fstatvfs(file)) {

@@ -78,7 +78,7 @@ pub use directory::remove_tree;
 pub use directory::{create_dir_durable, is_volume_metadata};
 pub use error_hints::explain;
 #[doc(hidden)]
-pub use error_hints::is_unreadable;
+pub use error_hints::{is_refusal, is_unreadable};
 pub use mapped::Mapped;
 #[doc(hidden)]
 pub use no_sync::NoSyncDisk;

@@ -36,4 +36,7 @@ pub struct ScrubStatus {
     /// Damage that it has found.
     #[prost(string, repeated, tag = "5")]
     pub findings: Vec<String>,
+    /// Errors that have kept it from checking a file. They are no sign of damage.
+    #[prost(string, repeated, tag = "6")]
+    pub errors: Vec<String>,
 }

@@ -6,6 +6,7 @@
 //! | a write transaction | the file is opened again, and the transaction is repeated without changing a chunk |
 //! | any other page of a reader | the reader gets an error with the position; the file is opened again |
 //! | any page of a reader, with an I/O error | the same, but the page counts as damaged only until it can be read |
+//! | any page of a reader, because the host refuses it | the same, but nothing counts as damaged |
 //! | opening the file again | the file is unreadable |
 //!
 //! A [`ReadTxn`](crate::ReadTxn) from before the failure gets only errors after it.
@@ -89,14 +90,15 @@ impl Backend {
     /// then the `next` of the previous one. A step in a file that is being replaced finds nothing.
     ///
     /// # Errors
-    /// The file cannot be opened.
+    /// The file cannot be opened, or a read is refused.
     pub fn scrub_step(&self, disk: &dyn Disk, from: u64) -> Result<ScrubStep, Error> {
         let file = Arc::clone(self.shared.view.read().snapshot.file());
         let pages = file.pages();
         let path = pages.path();
         let direct = disk.open_direct(path, OpenMode::Read);
         let direct = direct.map_err(|e| io_error(path, e))?;
-        let mut step = pages.scrub_step(&*direct, from);
+        let step = pages.scrub_step(&*direct, from);
+        let mut step = step.map_err(|e| io_error(path, e))?;
         drop(direct);
         // If this file has lost its name, `path` may have led to its replacement, whose pages have other checksums.
         if pages.file().is_removed().unwrap_or(true) {
@@ -109,7 +111,7 @@ impl Backend {
     /// was replaced or opened again meanwhile, because the result is then unreliable.
     ///
     /// # Errors
-    /// The file cannot be opened, or its list of tables is lost.
+    /// [`Error::Io`] if the file cannot be opened or a read is refused; [`Error::Corrupt`] if its list of tables is lost.
     pub fn find_damage(&self, disk: &dyn Disk) -> Result<Option<Vec<Finding>>, Error> {
         // No page of this or a later commit is reused while the snapshot lives, unless redb fails.
         let snapshot = self.snapshot();

@@ -19,7 +19,8 @@ use crate::error::Error;
 use crate::options::Identity;
 use crate::superblock::{CHUNKS_VERSION, Superblock};
 use crate::tree::{Commit, Link};
-use quorate_disk::{Disk, File, OpenMode, read_exact_at};
+use quorate_disk::{Disk, File, OpenMode, is_refusal, read_exact_at};
+use std::io;
 use std::path::{Path, PathBuf};
 
 /// A database file that is only read, without redb.
@@ -30,6 +31,8 @@ pub(crate) struct RawFile {
     len: u64,
     /// Number and content of the page of checksums that was read last.
     checksums: Option<(u64, Vec<u8>)>,
+    /// Error of a read that was refused. Its pages are returned as unreadable, although they may be intact.
+    refusal: Option<io::Error>,
 }
 
 /// The bytes of a node, and how far they can be trusted.
@@ -68,6 +71,7 @@ impl PagedFile {
             block: self.superblock.lock().block.clone(),
             len: self.physical_len(),
             checksums: None,
+            refusal: None,
         }
     }
 }
@@ -83,6 +87,7 @@ impl RawFile {
             path: path.to_owned(),
             len,
             checksums: None,
+            refusal: None,
         })
     }
 
@@ -106,6 +111,14 @@ impl RawFile {
     /// Fails if the file has a length with which it does not open as a database.
     pub(crate) fn check_length(&self) -> Result<(), Error> {
         check_length(&self.path, self.len, &self.block).map(drop)
+    }
+
+    /// Fails if a read was refused since the last call.
+    pub(crate) fn check_not_refused(&mut self) -> Result<(), Error> {
+        match self.refusal.take() {
+            Some(source) => Err(io_error(&self.path, source)),
+            None => Ok(()),
+        }
     }
 
     /// Reads a node, checks it against its link and its page checksums, and corrects flipped bits.
@@ -145,12 +158,11 @@ impl RawFile {
     fn read_pages(&mut self, first: u64, out: &mut [u8]) -> Vec<(usize, PageDamage)> {
         let is_in_one_group = first % GROUP_PAGES + out.len() as u64 / PAGE_BYTES <= GROUP_PAGES;
         // One read gets all pages, unless a page of checksums lies between them. If it fails, each page is read alone.
-        let is_read_at_once =
-            is_in_one_group && read_exact_at(&*self.file, out, page_offset(first)).is_ok();
+        let is_read_at_once = is_in_one_group && self.try_read(out, page_offset(first));
         let mut bad = Vec::new();
         for (at, (page, content)) in (first..).zip(out.chunks_mut(PAGE_LEN)).enumerate() {
             let offset = page_offset(page);
-            let is_read = is_read_at_once || read_exact_at(&*self.file, content, offset).is_ok();
+            let is_read = is_read_at_once || self.try_read(content, offset);
             let kind = if is_read {
                 DamageKind::Checksum
             } else {
@@ -169,17 +181,29 @@ impl RawFile {
         bad
     }
 
+    /// Fills `out` from an offset on. Returns false if that fails, and records a refusal.
+    fn try_read(&mut self, out: &mut [u8], offset: u64) -> bool {
+        let Err(error) = read_exact_at(&*self.file, out, offset) else {
+            return true;
+        };
+        if is_refusal(&error) {
+            self.refusal = Some(error);
+        }
+        false
+    }
+
     /// Returns the checksum that the file has for a page; 0 if that cannot be read.
     fn stored_checksum(&mut self, page: u64) -> u32 {
         let group = page / GROUP_PAGES;
-        self.checksums.take_if(|(cached, _)| *cached != group);
-        let (_, checksums) = self.checksums.get_or_insert_with(|| {
+        let cached = self.checksums.take().filter(|(cached, _)| *cached == group);
+        let cached = cached.unwrap_or_else(|| {
             let mut bytes = vec![0; PAGE_LEN];
-            if read_exact_at(&*self.file, &mut bytes, checksums_offset(group)).is_err() {
+            if !self.try_read(&mut bytes, checksums_offset(group)) {
                 bytes.fill(0);
             }
             (group, bytes)
         });
+        let (_, checksums) = self.checksums.insert(cached);
         let at = usize::try_from(page % GROUP_PAGES).expect("a group is small");
         let (entries, _) = checksums.as_chunks();
         u32::from_le_bytes(entries[at])

@@ -7,7 +7,7 @@ use super::{
     checksums_offset, page_offset, to_usize,
 };
 use crate::superblock::{Decoded, SUPERBLOCK_BYTES, Superblock};
-use quorate_disk::{File, read_exact_at};
+use quorate_disk::{File, is_refusal, read_exact_at};
 use std::io;
 use std::ops::Range;
 
@@ -23,8 +23,8 @@ pub struct ScrubStep {
 
 impl PagedFile {
     /// Checks the next pages from the logical position `from` on, and in the first step also the superblocks. `direct`
-    /// is this file, opened for direct I/O.
-    pub(crate) fn scrub_step(&self, direct: &dyn File, from: u64) -> ScrubStep {
+    /// is this file, opened for direct I/O. Fails if a read is refused.
+    pub(crate) fn scrub_step(&self, direct: &dyn File, from: u64) -> io::Result<ScrubStep> {
         let first_page = from / PAGE_BYTES;
         let page_count = self.len() / PAGE_BYTES;
         let end_page = page_count.min(first_page + self.thresholds().scrub_step_pages);
@@ -33,28 +33,30 @@ impl PagedFile {
 
         let mut suspects = Vec::new();
         if first_page == 0 {
-            suspects = self.damaged_superblocks(direct);
+            suspects = self.damaged_superblocks(direct)?;
         }
         for page in self.mismatching_pages(direct, first_page..end_page) {
             // A write in progress also causes a mismatch.
-            let is_intact = self.is_sound_between_writes(direct, page).unwrap_or(false);
-            if !is_intact {
+            if is_suspect(self.is_sound_between_writes(direct, page))? {
                 suspects.push(page_offset(page));
             }
         }
-        ScrubStep {
+        Ok(ScrubStep {
             next: has_more.then_some(next),
             suspects,
-        }
+        })
     }
 
     /// Returns the positions of the superblocks that are not valid.
-    fn damaged_superblocks(&self, direct: &dyn File) -> Vec<u64> {
+    fn damaged_superblocks(&self, direct: &dyn File) -> io::Result<Vec<u64>> {
         let _writer = self.write_lock.lock();
-        SUPERBLOCK_AT
-            .into_iter()
-            .filter(|at| !is_superblock(direct, *at))
-            .collect()
+        let mut damaged = Vec::new();
+        for at in SUPERBLOCK_AT {
+            if is_suspect(is_superblock(direct, at))? {
+                damaged.push(at);
+            }
+        }
+        Ok(damaged)
     }
 
     /// Returns the pages of one group that differ from their stored checksums, or all `pages` if a read fails. Takes no lock.
@@ -112,8 +114,17 @@ fn entry(checksums: &[u8; PAGE_LEN], page: u64) -> u32 {
     u32::from_le_bytes(checksums.as_chunks().0[at])
 }
 
-fn is_superblock(direct: &dyn File, at: u64) -> bool {
+fn is_superblock(direct: &dyn File, at: u64) -> io::Result<bool> {
     let mut bytes = [0; SUPERBLOCK_BYTES];
-    read_exact_at(direct, &mut bytes, at).is_ok()
-        && matches!(Superblock::decode(&bytes), Decoded::Valid(_))
+    read_exact_at(direct, &mut bytes, at)?;
+    Ok(matches!(Superblock::decode(&bytes), Decoded::Valid(_)))
+}
+
+/// Returns true if a check has found a page damaged or unreadable. Fails if its read was refused.
+fn is_suspect(is_intact: io::Result<bool>) -> io::Result<bool> {
+    match is_intact {
+        Ok(is_intact) => Ok(!is_intact),
+        Err(error) if is_refusal(&error) => Err(error),
+        Err(_) => Ok(true),
+    }
 }

@@ -2,8 +2,9 @@
 
 use crate::damage::{filled, put_and_flush, revision};
 use crate::support::{PATH, disk, flush, key_value, open};
-use quorate_backend::{Revision, RevisionRow, Scanned, Scanner, fuzz};
+use quorate_backend::{Error, Revision, RevisionRow, Scanned, Scanner, fuzz};
 use quorate_disk::{Disk, OpenMode, SimDisk};
+use std::io::ErrorKind;
 use std::path::Path;
 
 /// Returns the rows whose records are readable, and the ranges of the gaps.
@@ -157,4 +158,30 @@ fn spliced_files_are_read_correctly_or_rejected() {
     for seed in 0..test_size::pick(1, 12) {
         fuzz::spliced_file(seed);
     }
+}
+
+#[test]
+fn refused_read_is_an_error_and_no_damage() {
+    let disk = disk(1);
+    let backend = open(&disk).unwrap();
+    for number in 1..=20 {
+        put_and_flush(&backend, number, 20_000);
+    }
+    drop(backend);
+    let backend = open(&disk).unwrap();
+    let is_refusal = |error: Error| match error {
+        Error::Io { source, .. } => source.kind() == ErrorKind::PermissionDenied,
+        _ => false,
+    };
+    for reads in [0, 1, 3] {
+        disk.refuse_reads_after(Some(reads));
+        assert!(is_refusal(backend.scrub_step(&disk, 0).unwrap_err()));
+        disk.refuse_reads_after(Some(reads));
+        assert!(is_refusal(backend.find_damage(&disk).unwrap_err()));
+    }
+    let read_value = || backend.read().unwrap().value(revision(3));
+    assert!(is_refusal(read_value().unwrap_err()));
+    disk.refuse_reads_after(None);
+    assert!(!backend.has_damage());
+    read_value().unwrap();
 }

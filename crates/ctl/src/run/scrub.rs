@@ -27,7 +27,7 @@ pub(super) async fn scrub(invocation: Invocation) -> Outcome {
                 format!("{name}: skipped, because it runs etcd or an older Quorate release\n")
                     .as_bytes(),
             ),
-            Ok(Some(status)) if status.findings.is_empty() => {
+            Ok(Some(status)) if status.findings.is_empty() && status.errors.is_empty() => {
                 let read = humanized(status.read_bytes);
                 print(format!("{name}: read {read} and found no damage\n").as_bytes());
             }
@@ -35,6 +35,9 @@ pub(super) async fn scrub(invocation: Invocation) -> Outcome {
                 has_failed = true;
                 for finding in &status.findings {
                     print(format!("{name}: {}\n", escape_line(finding)).as_bytes());
+                }
+                for error in &status.errors {
+                    print_error(&format!("Failed to scrub {name} ({})", escape_line(error)));
                 }
             }
             Err(error) => {

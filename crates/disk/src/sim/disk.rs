@@ -96,6 +96,12 @@ impl SimDisk {
         self.state.lock().replaces_open_files = false;
     }
 
+    /// Lets this number of reads succeed, and refuses all further ones with `EACCES`. `None` ends that.
+    #[doc(hidden)]
+    pub fn refuse_reads_after(&self, reads: Option<u64>) {
+        self.state.lock().reads_until_refusal = reads;
+    }
+
     /// Removes all planned faults and rates.
     pub fn clear_faults(&self) {
         self.state.lock().plan.clear();
@@ -362,6 +368,9 @@ impl File for SimFile {
         let mut guard = self.state.lock();
         let state = &mut *guard;
         let fault = state.begin(OperationKind::Read, &self.path)?;
+        if let Some(reads) = &mut state.reads_until_refusal {
+            *reads = reads.checked_sub(1).ok_or(rustix::io::Errno::ACCESS)?;
+        }
         let content = &state.tree.file(self.id)?.content;
         let start = usize::try_from(offset).unwrap_or(usize::MAX);
         let available = content.bytes().get(start..).unwrap_or_default();

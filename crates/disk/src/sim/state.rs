@@ -64,6 +64,8 @@ pub(super) struct State {
     pub(super) block_bytes: u64,
     pub(super) failure_effect: FailureEffect,
     pub(super) replaces_open_files: bool,
+    /// Number of reads after which all further ones are refused.
+    pub(super) reads_until_refusal: Option<u64>,
 }
 
 impl State {
@@ -83,6 +85,7 @@ impl State {
             block_bytes: 1,
             failure_effect: FailureEffect::Nothing,
             replaces_open_files: true,
+            reads_until_refusal: None,
         }
     }
 

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | a damaged segment | a snapshot, after which the segment is released |
 //! | a page that differs from its checksum | none if it is unused, as after a power loss. Otherwise a search for the affected keys, and a defragmentation, which finds the page unless memory has a copy |
+//! | a file cannot be opened, or a read is refused | a warning |
 //! | none | a leader compares the states of all members |
 use std::collections::BTreeSet;
 use std::io;
@@ -14,7 +15,7 @@ use std::time::{Duration, Instant};
 use quorate_backend::Finding;
 use quorate_background::{Throttle, lower_thread_priority};
 use quorate_core::{MemberStatus, backend_path};
-use quorate_disk::{Disk as _, OpenMode};
+use quorate_disk::{Disk as _, OpenMode, is_refusal};
 use quorate_metrics::TextEncoder;
 use quorate_net::{ms, unix_time_ms};
 use quorate_wal::LogReader;
@@ -44,6 +45,15 @@ struct Scrubber {
     stop: Receiver<()>,
     throttle: Throttle,
     step_begun: Instant,
+}
+
+/// Result of a round.
+#[derive(Default)]
+struct Report {
+    /// Descriptions of damage.
+    findings: Vec<String>,
+    /// Reasons why a file was not checked.
+    errors: Vec<String>,
 }
 
 /// The member has stopped.
@@ -95,7 +105,7 @@ impl Scrubber {
                 continue;
             }
             drop(status);
-            let findings = self.round()?;
+            let Report { findings, errors } = self.round()?;
             let ended_ms = unix_time_ms();
             // A failure is harmless: the next start then only scrubs earlier than necessary.
             let _ = notes::write(
@@ -116,27 +126,32 @@ impl Scrubber {
             status.is_busy = false;
             status.ended_ms = ended_ms;
             status.findings = findings;
+            status.errors = errors;
         }
     }
 
-    /// Reads all files, reacts to damage, and returns its descriptions.
-    fn round(&mut self) -> Result<Vec<String>, Stopped> {
+    /// Reads all files, and reacts to damage.
+    fn round(&mut self) -> Result<Report, Stopped> {
         let total_bytes = self.total_bytes();
         let mut status = self.cluster.view.scrub();
         status.read_bytes = 0;
         status.total_bytes = total_bytes;
         drop(status);
         self.step_begun = Instant::now();
-        let mut findings = self.scrub_log();
-        if !findings.is_empty() {
+        let mut report = Report::default();
+        self.scrub_log(&mut report);
+        if !report.findings.is_empty() {
             // The raft loop then takes a snapshot, after which the damaged segment can be released.
             self.cluster.queue.push(Event::LogDamaged);
         }
-        findings.extend(self.scrub_database()?);
-        for finding in &findings {
+        self.scrub_database(&mut report)?;
+        for finding in &report.findings {
             tracing::error!(finding, "the scrub found damage");
         }
-        Ok(findings)
+        for error in &report.errors {
+            tracing::warn!(error, "the scrub cannot check a file");
+        }
+        Ok(report)
     }
 
     /// Returns the size of the database and of the files in the WAL's directory.
@@ -149,8 +164,8 @@ impl Scrubber {
         paths.filter_map(len).sum()
     }
 
-    /// Reads the WAL up to the applied index, and returns a description of each damaged segment.
-    fn scrub_log(&mut self) -> Vec<String> {
+    /// Reads the WAL up to the applied index, and reports each damaged segment.
+    fn scrub_log(&mut self, report: &mut Report) {
         let reader = LogReader::new(self.cluster.disk.clone(), &self.wal_dir);
         let mut step_bytes = 0;
         let synced = self.cluster.view.applied();
@@ -163,27 +178,36 @@ impl Scrubber {
             let read_bytes = std::mem::take(&mut step_bytes) as u64;
             self.pause(read_bytes).is_ok()
         });
-        let damage = damage.unwrap_or_else(|error| vec![error]);
-        let describe =
-            |error| format!("{error}; the segment will be removed after the next Raft snapshot");
-        damage.iter().map(describe).collect()
+        for error in damage.unwrap_or_else(|error| vec![error]) {
+            match &error {
+                quorate_wal::Error::Io { source, .. } if is_refusal(source) => {
+                    report.errors.push(error.to_string());
+                }
+                _ => report.findings.push(format!(
+                    "{error}; the segment will be removed after the next Raft snapshot"
+                )),
+            }
+        }
     }
 
-    /// Verifies the checksums of the database's pages, and returns a description of the damage if a page in use may be
-    /// affected. Mismatches in unused pages are ignored. Damage in use is also reported to the backend.
-    fn scrub_database(&mut self) -> Result<Option<String>, Stopped> {
+    /// Verifies the checksums of the database's pages, and reports the damage if a page in use may be affected.
+    /// Mismatches in unused pages are ignored. Damage in use is also reported to the backend.
+    fn scrub_database(&mut self, report: &mut Report) -> Result<(), Stopped> {
         let mut position = Some(0);
         let mut first_suspect = None;
         let mut suspect_count = 0;
         while let Some(from) = position {
-            let step = match self
+            let step = self
                 .cluster
                 .live
                 .backend()
-                .scrub_step(&*self.cluster.disk, from)
-            {
+                .scrub_step(&*self.cluster.disk, from);
+            let step = match step {
                 Ok(step) => step,
-                Err(error) => return Ok(Some(error.to_string())),
+                Err(error) => {
+                    report.errors.push(error.to_string());
+                    return Ok(());
+                }
             };
             first_suspect = first_suspect.or(step.suspects.first().copied());
             suspect_count += step.suspects.len();
@@ -191,16 +215,20 @@ impl Scrubber {
             self.pause(step.next.map_or(0, |next| next - from))?;
         }
         let Some(first_suspect) = first_suspect else {
-            return Ok(None);
+            return Ok(());
         };
         let backend = self.cluster.live.backend();
         let find_damage = || backend.find_damage(&*self.cluster.disk).transpose();
         // The first search has no result if the file is replaced meanwhile.
         let effect = match find_damage().or_else(find_damage) {
-            Some(Ok(findings)) if findings.is_empty() => return Ok(None),
+            Some(Ok(findings)) if findings.is_empty() => return Ok(()),
             Some(Ok(findings)) => {
                 backend.suspect_damage();
                 describe_effect(&findings)
+            }
+            Some(Err(error @ quorate_backend::Error::Io { .. })) => {
+                report.errors.push(error.to_string());
+                return Ok(());
             }
             Some(Err(error)) => {
                 backend.suspect_damage();
@@ -208,10 +236,11 @@ impl Scrubber {
             }
             None => "their use could not be checked; scrub this member again".to_owned(),
         };
-        Ok(Some(format!(
+        report.findings.push(format!(
             "{} has pages with checksum mismatches ({suspect_count}, the first at byte {first_suspect}); {effect}",
             backend_path(&self.data_dir).display()
-        )))
+        ));
+        Ok(())
     }
 
     /// Adds `read_bytes` to the scrub's progress, and sleeps at least as long as the last step took, so that the scrub

@@ -15,14 +15,6 @@ use quorate_wal::{Batch, HardState, Identity, Recovered, SnapshotMark, Wal};
 use super::{Error, SnapshotDir, disk_error};
 use crate::data_dir::{DataDir, Facts, OldFiles};
 
-/// Errors that say nothing about the content of a file.
-const IO_KINDS_OF_THE_HOST: [io::ErrorKind; 5] = [
-    io::ErrorKind::OutOfMemory,
-    io::ErrorKind::PermissionDenied,
-    io::ErrorKind::QuotaExceeded,
-    io::ErrorKind::ReadOnlyFilesystem,
-    io::ErrorKind::StorageFull,
-];
 const READ_BYTES: usize = 256 << 10;
 
 /// A data directory whose log is intact, and whose database may be replaced.
@@ -65,8 +57,8 @@ impl Error {
     pub fn is_of_database(&self) -> bool {
         use quorate_backend::Error::{Corrupt, ForeignFile, Io};
         match self {
-            // An unreadable sector has no `ErrorKind` of its own, so all I/O errors count but known host problems.
-            Self::Backend(Io { source, .. }) => !IO_KINDS_OF_THE_HOST.contains(&source.kind()),
+            // An unreadable sector has no `ErrorKind` of its own, so all I/O errors count but refusals.
+            Self::Backend(Io { source, .. }) => !quorate_disk::is_refusal(source),
             Self::Backend(error) => matches!(error, Corrupt { .. } | ForeignFile { .. }),
             error => matches!(
                 error,

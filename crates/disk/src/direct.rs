@@ -235,6 +235,10 @@ impl File for DirectFile {
         self.file.len()
     }
 
+    fn has_other_names(&self) -> io::Result<bool> {
+        self.file.has_other_names()
+    }
+
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.buffer.lock().cached_block = None;
         self.file.set_len(len)

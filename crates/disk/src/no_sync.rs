@@ -82,6 +82,10 @@ impl File for NoSyncFile {
         self.0.is_removed()
     }
 
+    fn has_other_names(&self) -> io::Result<bool> {
+        self.0.has_other_names()
+    }
+
     fn has_other_handles(&self) -> io::Result<bool> {
         self.0.has_other_handles()
     }

@@ -145,6 +145,10 @@ impl File for RealFile {
         Ok(self.0.metadata()?.nlink() == 0)
     }
 
+    fn has_other_names(&self) -> io::Result<bool> {
+        Ok(self.0.metadata()?.nlink() > 1)
+    }
+
     fn has_other_handles(&self) -> io::Result<bool> {
         system::is_only_handle(&self.0).map(|is_only| !is_only)
     }

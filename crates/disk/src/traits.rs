@@ -196,6 +196,15 @@ pub trait File: Send + Sync {
         Ok(false)
     }
 
+    /// Returns true if the file is known to have further names, which are hard links.
+    ///
+    /// # Errors
+    /// Any I/O error.
+    #[doc(hidden)]
+    fn has_other_names(&self) -> io::Result<bool> {
+        Ok(false)
+    }
+
     /// Returns true if another handle, of any process, may have the file open. The default is true.
     ///
     /// # Errors

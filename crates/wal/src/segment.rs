@@ -229,8 +229,7 @@ impl PrepareJob {
 
     /// Opens or creates the file, and reserves exactly the segment's length for it.
     fn begin(&self) -> Result<Box<dyn File>, Error> {
-        let opened = self.disk.open_direct(&self.path, OpenMode::CreateOrOpen);
-        let file = opened.map_err(io_context("create", &self.path))?;
+        let file = self.open().map_err(io_context("create", &self.path))?;
         // A reused file keeps its blocks, which the zeros overwrite in place: freeing them could stall all writes to
         // the device if the file system discards freed blocks. A job that writes no zeros must empty the file instead,
         // so that it reads as zeros. With such large appends, each release of segments frees as many blocks anyway.
@@ -242,6 +241,17 @@ impl PrepareJob {
         file.allocate(self.len)
             .map_err(io_context("reserve space for", &self.path))?;
         Ok(file)
+    }
+
+    /// Opens or creates the file. A released segment is not reused if it has a hard link, such as that of a backup.
+    fn open(&self) -> std::io::Result<Box<dyn File>> {
+        let file = self.disk.open_direct(&self.path, OpenMode::CreateOrOpen)?;
+        if !file.has_other_names()? {
+            return Ok(file);
+        }
+        drop(file);
+        self.disk.remove_file(&self.path)?;
+        self.disk.open_direct(&self.path, OpenMode::Create)
     }
 }
 

@@ -184,6 +184,7 @@ impl File for ReserveFile {
         is_empty() -> io::Result<bool>;
         allocated_bytes() -> io::Result<u64>;
         is_removed() -> io::Result<bool>;
+        has_other_names() -> io::Result<bool>;
         has_other_handles() -> io::Result<bool>;
         read_at(buf: &mut [u8], offset: u64) -> io::Result<usize>;
         read_cached_at(buf: &mut [u8], offset: u64) -> io::Result<()>;

@@ -389,3 +389,35 @@ fn entries_that_a_mark_has_discarded_do_not_return_after_a_release() {
         }
     }
 }
+
+#[test]
+fn released_segment_with_a_hard_link_keeps_its_content() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("wal");
+    let mut wal = Wal::create(Arc::new(RealDisk), &path, IDENTITY, options(64 << 10)).unwrap();
+    let mut archived = Vec::new();
+    for index in 1..=100 {
+        let batch = Batch {
+            snapshot: (index > 1).then_some(SnapshotMark {
+                index: index - 1,
+                term: 1,
+            }),
+            ..entries_batch(index, vec![entry(1, index, filler(index, 4_000))])
+        };
+        let _ = wal.append(&[batch]).unwrap();
+        for segment in wal.closed_segments() {
+            let link = dir.path().join(segment.file_name().unwrap());
+            if std::fs::hard_link(segment, &link).is_ok() {
+                archived.push((std::fs::read(&link).unwrap(), link));
+            }
+        }
+        wal.release_to(index).unwrap();
+        if let Some(job) = wal.take_prepare_job() {
+            wal.accept_prepared(job.run().unwrap());
+        }
+    }
+    assert!(archived.len() > 3, "{}", archived.len());
+    for (content, link) in archived {
+        assert!(std::fs::read(&link).unwrap() == content, "{link:?}");
+    }
+}

@@ -204,6 +204,10 @@ impl File for MeteredFile {
         self.file.is_removed()
     }
 
+    fn has_other_names(&self) -> io::Result<bool> {
+        self.file.has_other_names()
+    }
+
     fn has_other_handles(&self) -> io::Result<bool> {
         self.file.has_other_handles()
     }

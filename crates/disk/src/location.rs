@@ -13,6 +13,7 @@ use std::os::fd::{BorrowedFd, OwnedFd};
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 /// Mode of new files.
 const FILE_MODE: Mode = Mode::RUSR.union(Mode::WUSR);
@@ -172,7 +173,7 @@ impl<'a> Location<'a> {
             return Ok(None);
         };
         // Root may also write to the blocks that a file system reserves.
-        let blocks = match rustix::process::geteuid().is_root() {
+        let blocks = match is_root_of_host() {
             true => figures.f_bfree,
             false => figures.f_bavail,
         };
@@ -226,4 +227,30 @@ pub(crate) fn with_direct_io(file: RealFile) -> Box<dyn File> {
 fn figures_of(handle: &std::fs::File) -> Option<StatVfs> {
     let figures = fs::fstatvfs(handle).ok();
     figures.filter(|figures| figures.f_blocks > 0)
+}
+
+/// Returns true if this process is root outside of any user namespace too. Without `/proc`, it assumes that there is no namespace.
+fn is_root_of_host() -> bool {
+    static HAS_USERS_OF_HOST: LazyLock<bool> = LazyLock::new(|| {
+        let map = std::fs::read_to_string("/proc/self/uid_map").ok();
+        map.is_none_or(|map| is_identity_map(&map))
+    });
+    rustix::process::geteuid().is_root() && *HAS_USERS_OF_HOST
+}
+
+/// Returns true if a `uid_map` is that of the initial user namespace. Source: user_namespaces(7).
+fn is_identity_map(map: &str) -> bool {
+    map.split_whitespace().eq(["0", "0", "4294967295"])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn root_of_a_user_namespace_is_not_root_of_the_host() {
+        assert!(is_identity_map("         0          0 4294967295\n"));
+        assert!(!is_identity_map("0 1000 1\n1 100000 65536\n"));
+        assert!(!is_identity_map(""));
+    }
 }

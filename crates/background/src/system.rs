@@ -61,7 +61,11 @@ mod linux {
             ..SCHED_ATTR
         };
         // SAFETY: the call reads `attributes`, which outlives it, and accesses no other memory of the process.
-        let _ = unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) };
+        let result = unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) };
+        // Linux before 5.3 does not know the flag, but keeps a nice value for each thread too.
+        if result != 0 && std::io::Error::last_os_error().raw_os_error() == Some(libc::EINVAL) {
+            let _ = rustix::process::setpriority_process(None, nice);
+        }
     }
 
     /// Returns the time slice of the calling thread in nanoseconds, or 0 if the system has none per thread.
@@ -111,56 +115,73 @@ mod linux {
         unsafe { libc::sched_getscheduler(0) == libc::SCHED_OTHER }
     }
 
+    /// Runs `check` on a thread on which a seccomp filter answers `sched_setattr` with `action`.
+    #[cfg(test)]
+    fn with_filter(action: u32, check: impl FnOnce() + Send) {
+        use libc::{BPF_ABS, BPF_JEQ, BPF_JMP, BPF_LD, BPF_RET};
+        let step = |code: u32, jf, k| libc::sock_filter {
+            code: code.try_into().unwrap(),
+            jt: 0,
+            jf,
+            k,
+        };
+        let mut filter = [
+            step(BPF_LD | BPF_ABS, 0, 0),
+            step(
+                BPF_JMP | BPF_JEQ,
+                1,
+                libc::SYS_sched_setattr.try_into().unwrap(),
+            ),
+            step(BPF_RET, 0, action),
+            step(BPF_RET, 0, libc::SECCOMP_RET_ALLOW),
+        ];
+        let run = || {
+            let program = libc::sock_fprog {
+                len: 4,
+                filter: filter.as_mut_ptr(),
+            };
+            // SAFETY: the calls read only `program` and `filter`, which outlive them. The filter ends with this thread.
+            unsafe {
+                libc::prctl(
+                    libc::PR_SET_NO_NEW_PRIVS,
+                    1_usize,
+                    0_usize,
+                    0_usize,
+                    0_usize,
+                );
+                assert_eq!(
+                    libc::prctl(
+                        libc::PR_SET_SECCOMP,
+                        u64::from(libc::SECCOMP_MODE_FILTER),
+                        &raw const program
+                    ),
+                    0
+                );
+            }
+            check();
+        };
+        std::thread::scope(|threads| drop(threads.spawn(run)));
+    }
+
     #[test]
     fn only_a_filter_that_kills_forbids_the_scheduling_calls() {
-        use libc::{BPF_ABS, BPF_JEQ, BPF_JMP, BPF_LD, BPF_RET};
         for (action, survives) in [
             (libc::SECCOMP_RET_ERRNO | 1, true),
             (libc::SECCOMP_RET_KILL_PROCESS, false),
         ] {
-            let step = |code: u32, jf, k| libc::sock_filter {
-                code: code.try_into().unwrap(),
-                jt: 0,
-                jf,
-                k,
-            };
-            let mut filter = [
-                step(BPF_LD | BPF_ABS, 0, 0),
-                step(
-                    BPF_JMP | BPF_JEQ,
-                    1,
-                    libc::SYS_sched_setattr.try_into().unwrap(),
-                ),
-                step(BPF_RET, 0, action),
-                step(BPF_RET, 0, libc::SECCOMP_RET_ALLOW),
-            ];
-            let check = || {
-                let program = libc::sock_fprog {
-                    len: 4,
-                    filter: filter.as_mut_ptr(),
-                };
-                // SAFETY: the calls read only `program` and `filter`, which outlive them. The filter ends with this thread.
-                unsafe {
-                    libc::prctl(
-                        libc::PR_SET_NO_NEW_PRIVS,
-                        1_usize,
-                        0_usize,
-                        0_usize,
-                        0_usize,
-                    );
-                    assert_eq!(
-                        libc::prctl(
-                            libc::PR_SET_SECCOMP,
-                            u64::from(libc::SECCOMP_MODE_FILTER),
-                            &raw const program
-                        ),
-                        0
-                    );
-                }
-                assert_eq!(survives_scheduling_calls(), survives);
-            };
-            std::thread::scope(|threads| drop(threads.spawn(check)));
+            with_filter(action, || assert_eq!(survives_scheduling_calls(), survives));
         }
+    }
+
+    #[test]
+    fn nice_value_is_set_on_a_kernel_that_rejects_the_flags() {
+        with_filter(
+            libc::SECCOMP_RET_ERRNO | libc::EINVAL.cast_unsigned(),
+            || {
+                set_thread_priority(19, 0);
+                assert_eq!(rustix::process::getpriority_process(None), Ok(19));
+            },
+        );
     }
 }
 

@@ -29,7 +29,7 @@ jobs:
           - twin --etcd target/etcd/etcd --minutes 60
           - suites target/etcd
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
       - name: Download the releases of etcd
         if: startsWith(matrix.command, 'twin')
         run: |
@@ -54,7 +54,7 @@ jobs:
       - run: cargo xtask ${{ matrix.command }}
       # The log has the seed of any other failure.
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v6
         with:
           name: inputs-${{ strategy.job-index }}
           path: |

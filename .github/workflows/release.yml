@@ -25,7 +25,7 @@ jobs:
       image: docker.io/library/rust:1.95.0-bookworm
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
       - name: Install the tools
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
@@ -40,7 +40,7 @@ jobs:
           QUORATE_GIT_SHA=$(git rev-parse --short HEAD) cargo xtask pgo "$profdata"
       - name: Run these programs under faults
         run: cargo xtask chaos --minutes 15 --binaries "$PWD/target/pgo/${{ matrix.arch }}-unknown-linux-gnu/lto/quorate"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: programs-${{ matrix.arch }}
           path: |
@@ -55,7 +55,7 @@ jobs:
       image: docker.io/library/rust:1.95.0-bookworm
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with:
           # The checks of upgrades and promises build earlier releases.
           fetch-depth: 0
@@ -77,7 +77,7 @@ jobs:
           cargo xtask record mutants cargo xtask sim mutants --jobs 4
           cargo xtask record chaos cargo xtask chaos --minutes 60
           cargo xtask record upgrades cargo xtask upgrade
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v7
         with:
           pattern: programs-*
           path: target
@@ -86,7 +86,7 @@ jobs:
         run: |
           chmod +x target/programs-*/*
           cargo xtask dist --binaries target/programs-x86_64 --cross-binaries target/programs-aarch64 --registry "ghcr.io/${GITHUB_REPOSITORY_OWNER,,}"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: dist
           path: target/dist
@@ -100,8 +100,8 @@ jobs:
     env:
       GH_TOKEN: ${{ github.token }}
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/download-artifact@v4
+      - uses: actions/checkout@v5
+      - uses: actions/download-artifact@v7
         with:
           name: dist
           path: dist

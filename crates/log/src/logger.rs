@@ -107,7 +107,8 @@ impl Logger {
         };
         thread::Builder::new()
             .name(WRITER_THREAD.to_owned())
-            .spawn(move || writer.run())?;
+            .spawn(move || writer.run())
+            .map_err(thread_error)?;
         let sampler = Sampler::new();
         Ok(Logger {
             shared: Arc::new(Shared {
@@ -245,6 +246,21 @@ fn open(output: &Output, further: &OutputOptions) -> io::Result<Sink> {
         Output::Rotating(path, rotation) => Box::new(RotatingFile::open(path, rotation, further)?),
         Output::File(path) => Box::new(OpenOptions::new().append(true).create(true).open(path)?),
     })
+}
+
+/// Adds the likely cause to the failure to start the writer, which is the first thread of the server.
+fn thread_error(error: io::Error) -> io::Error {
+    let remedy = match error.kind() {
+        // glibc falls back to `clone` only after `ENOSYS`. Source: moby/moby#42680.
+        io::ErrorKind::PermissionDenied => {
+            "a seccomp profile may forbid clone3, as that of Docker before 20.10.10 does"
+        }
+        _ => "check the limits on processes and memory",
+    };
+    io::Error::new(
+        error.kind(),
+        format!("cannot start a thread: {error}; {remedy}"),
+    )
 }
 
 /// Adds the name of the output to an error, in zap's words.

@@ -1,4 +1,5 @@
 //! The server binary.
+use std::io::Write as _;
 use std::process::ExitCode;
 
 mod allocator;
@@ -44,9 +45,13 @@ fn main() -> ExitCode {
         Err(error) => {
             // The configured log cannot be opened, so the error goes to a default one.
             let line = Record::new(Level::Warn, "failed to verify flags").error(&error);
-            if let Ok(logger) = Logger::start(&Options::default()) {
-                logger.write(&line);
-                logger.flush();
+            match Logger::start(&Options::default()) {
+                Ok(logger) => {
+                    logger.write(&line);
+                    logger.flush();
+                }
+                // No log works without a thread.
+                Err(_) => drop(writeln!(std::io::stderr(), "{error}")),
             }
             return ExitCode::from(1);
         }

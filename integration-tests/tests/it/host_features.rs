@@ -8,9 +8,11 @@ use std::{fs, thread};
 
 use quorate_integration_tests::polling::{eventually, wait_for, wait_until};
 use quorate_integration_tests::{Failure, KillOnDrop, free_port, skip};
+use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 
 use crate::assertions::assert_has;
+use crate::c_compiler::compile;
 use crate::launch::quorate;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -232,4 +234,19 @@ fn background_threads_yield_to_a_process_of_any_priority() {
         let highest = tasks.filter_map(|task| nice(&task.ok()?.path())).max();
         highest == Some(expected)
     });
+}
+
+/// Returns the prefix for [`server`] with which a system call fails.
+fn refusing(dir: &Path, call: &str, error: Errno) -> String {
+    let program = dir.join("refuse_call");
+    compile(include_str!("refuse_call.c"), &program, &[]);
+    format!("exec {} {call} {}", program.display(), error.raw_os_error())
+}
+
+#[test]
+fn sandbox_without_threads_is_named_as_the_cause() {
+    let dir = tempfile::tempdir().unwrap();
+    let prefix = refusing(dir.path(), "clone3", Errno::PERM);
+    let log = refusal(server(dir.path(), &prefix, "--name=default"));
+    assert_has(&log, &["cannot start a thread", "clone3"]);
 }

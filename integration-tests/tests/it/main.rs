@@ -7,6 +7,7 @@ mod backups;
 mod bad_disk;
 mod bad_input;
 mod bundled;
+mod c_compiler;
 mod client_limits;
 mod cluster;
 mod corruption;

@@ -3,7 +3,6 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -15,6 +14,7 @@ use quorate_proto::etcdserverpb::{
     LeaseTimeToLiveResponse,
 };
 
+use crate::c_compiler::compile_library;
 use crate::launch::{cluster_of, quorate};
 use crate::machine::lock_machine;
 
@@ -33,14 +33,8 @@ const LONG_S: i64 = 600;
 /// Creates a program that runs the server with its own wall clock. The offset of the clock is in the file `wall-clock` in the
 /// working directory.
 fn with_own_clock(dir: &Path) -> Binary {
-    let source = dir.join("wall_clock.c");
     let library = dir.join("wall_clock.so");
-    fs::write(&source, SOURCE).unwrap();
-    let built = Command::new("cc")
-        .args(["-O1", "-shared", "-fPIC", "-o"])
-        .args([&library, &source])
-        .status();
-    assert!(built.unwrap().success());
+    compile_library(SOURCE, &library);
     let program = dir.join("quorate");
     let script = format!(
         "#!/bin/sh\n[ -e wall-clock ] || head -c 8 /dev/zero > wall-clock\nWALL_CLOCK=wall-clock LD_PRELOAD={} exec {} \"$@\"\n",

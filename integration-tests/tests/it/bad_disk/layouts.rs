@@ -12,6 +12,7 @@ use super::damage::{fails, ok};
 use super::mounts::Mount;
 use super::{assert_refused, read_files};
 use crate::assertions::assert_has;
+use crate::c_compiler::compile_library;
 use crate::healing::site::{ALL, Site};
 use crate::launch::{new_member, quorate, start_member};
 
@@ -87,18 +88,8 @@ fn missing_volume_of_fstab_never_leads_to_an_empty_cluster() {
 fn offline_commands_work_with_the_locks_of_nfs() {
     let (setup, _) = member_with_backup();
     let scratch = tempfile::tempdir().unwrap();
-    let source = scratch.path().join("nfs_locks.c");
     let library = scratch.path().join("nfs_locks.so");
-    fs::write(&source, include_str!("nfs_locks.c")).unwrap();
-    let mut compiler = Command::new("cc");
-    compiler.args(["-shared", "-fPIC", "-o"]);
-    assert!(
-        compiler
-            .args([&library, &source])
-            .status()
-            .unwrap()
-            .success()
-    );
+    compile_library(include_str!("nfs_locks.c"), &library);
     let run = |program: &Path, line: &str| {
         let mut command = Command::new(program);
         command

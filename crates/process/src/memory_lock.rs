@@ -23,7 +23,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Bytes of the file in one mapping. Other threads may wait for new memory while one mapping is being locked.
 const MAPPING_BYTES: usize = 16 << 20;
 
-/// Locks each page of the process from its first use on. First raises the limit of locked memory to its maximum.
+/// Locks each page of the process from its first use on. First raises the limit of locked memory to its maximum. Linux before 4.4
+/// cannot lock pages on use, so it only logs a warning there.
 ///
 /// # Errors
 /// Returns an error if the locked memory of the process is limited. Reserved addresses count against the limit, so any
@@ -42,6 +43,12 @@ pub fn lock_process() -> Result<(), String> {
     let flags = libc::MCL_CURRENT | libc::MCL_FUTURE | LOCK_ON_FAULT;
     // SAFETY: the call takes only flags, and does not change the contents of any memory.
     let mut result = check(unsafe { libc::mlockall(flags) });
+    if matches!(&result, Err(error) if error.raw_os_error() == Some(libc::EINVAL)) {
+        tracing::warn!(
+            "--memory-mlock locks only the database file, because locking the process needs Linux 4.4"
+        );
+        return Ok(());
+    }
     if result.is_ok()
         && let Some(limit_bytes) = limit
     {

@@ -250,3 +250,11 @@ fn sandbox_without_threads_is_named_as_the_cause() {
     let log = refusal(server(dir.path(), &prefix, "--name=default"));
     assert_has(&log, &["cannot start a thread", "clone3"]);
 }
+
+#[test]
+fn kernel_that_cannot_lock_pages_on_use_only_causes_a_warning() {
+    let dir = tempfile::tempdir().unwrap();
+    let prefix = refusing(dir.path(), "mlockall", Errno::INVAL);
+    let (_server, log) = serving(dir.path(), &prefix, "--memory-mlock");
+    assert_has(&log, &["locks only the database file"]);
+}

@@ -19,6 +19,7 @@ mod database_names;
 mod layouts;
 mod lost_paths;
 mod mounts;
+mod smb;
 
 /// Returns all files below `dir` with their contents, except for the reserve and links.
 fn read_files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {

@@ -6,6 +6,8 @@ use std::process::Command;
 
 use quorate_integration_tests::skip;
 
+use crate::c_compiler::compile;
+
 /// A mount, which ends when this is dropped.
 pub(super) struct Mount(PathBuf);
 
@@ -19,6 +21,30 @@ impl Mount {
             return None;
         }
         Some(Mount(dir.to_owned()))
+    }
+
+    /// Mounts a file system with the rules of SMB on `dir/share`. Reports a skipped test if that is not possible.
+    pub(super) fn smb_share(dir: &Path) -> Option<Mount> {
+        if !Path::new("/usr/include/fuse3/fuse.h").exists() {
+            skip("the rules of SMB: the headers of libfuse 3 are missing").unwrap();
+            return None;
+        }
+        let [program, backing, share] =
+            ["smb_share", "backing", "share"].map(|name| dir.join(name));
+        compile(include_str!("smb_share.c"), &program, &["-lfuse3"]);
+        fs::create_dir(&backing).unwrap();
+        fs::create_dir(&share).unwrap();
+        let mut server = Command::new(program);
+        server.env("BACKING_DIR", backing).arg("-s").arg(&share);
+        if !server.status().unwrap().success() {
+            skip("the rules of SMB: FUSE cannot be mounted").unwrap();
+            return None;
+        }
+        Some(Mount(share))
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.0
     }
 
     pub(super) fn tmpfs(dir: &Path) -> Option<Mount> {

@@ -148,6 +148,12 @@ kinds! {
     LateCommit "late-commit" OneIn [];
     /// The leader is cut off while its clock stands still, and the others add a member.
     Exile "exile" EveryMs [];
+    /// A rename, a removal or a directory sync fails, perhaps after a part of its effect.
+    NameFailure "name-failure" EveryMs [];
+    /// A member defragments its database, and the last rename may fail after a part of its effect.
+    Replacement "replacement" EveryMs [];
+    /// A disk can no longer replace an open file, like an SMB share.
+    Share "share" EveryMs [];
 }
 
 impl FaultKind {

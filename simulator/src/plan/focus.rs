@@ -38,11 +38,13 @@ pub enum Focus {
     Digests,
     /// Repairs while entries wait for a majority, and while another member differs too.
     Repairs,
+    /// Files that are replaced while calls fail after a part of their effect, also on shares.
+    Replacements,
 }
 
 impl Focus {
     /// All kinds, in the order of their seeds.
-    const ALL: [Self; 13] = [
+    const ALL: [Self; 14] = [
         Self::TornLog,
         Self::Snapshots,
         Self::Checkpoints,
@@ -56,6 +58,7 @@ impl Focus {
         Self::Pauses,
         Self::Digests,
         Self::Repairs,
+        Self::Replacements,
     ];
 
     /// Returns the focus of a seed, if it has one.
@@ -90,6 +93,7 @@ impl Focus {
             Self::Pauses => &[(K::Freeze, 1_200), (K::Delay, 40)],
             Self::Digests => &[(K::Diverge, 1_000), (K::Transfer, 2_000)],
             Self::Repairs => &[(K::Diverge, 300), (K::LateCommit, 2)],
+            Self::Replacements => &[(K::Replacement, 700), (K::NameFailure, 700), (K::Share, 1_500), (K::Cut, 1_000), (K::Torn, 1_500)],
             Self::Permissions | Self::DamagedForks => &[],
         }
     }
@@ -121,7 +125,9 @@ impl Plan {
                 limits.segment_bytes = 128 << 10;
                 limits.snapshot_count = 300;
             }
-            Focus::Snapshots => (limits.snapshot_count, limits.catchup_entries) = (5, 1),
+            Focus::Snapshots | Focus::Replacements => {
+                (limits.snapshot_count, limits.catchup_entries) = (5, 1)
+            }
             Focus::Checkpoints => (limits.checkpoint_ms, self.length_ms) = (Some(500), 10_000),
             Focus::Removals | Focus::StaleLeader => {
                 limits.strict = false;
@@ -144,7 +150,7 @@ mod tests {
 
     #[test]
     fn consecutive_numbers_give_each_focus() {
-        let foci = Vec::from_iter((78..91).map(|number| Focus::of_seed(Focus::seed(number))));
+        let foci = Vec::from_iter((84..98).map(|number| Focus::of_seed(Focus::seed(number))));
         assert_eq!(foci, Focus::ALL.map(Some));
         assert_eq!(Focus::of_seed(FOCUSED_SEEDS_FROM - 1), None);
     }

@@ -44,6 +44,7 @@ mod pauses;
 mod quotas;
 mod rejoins;
 mod repairs;
+mod replacements;
 #[cfg(test)]
 mod scenarios;
 mod scrubs;

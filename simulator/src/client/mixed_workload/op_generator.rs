@@ -119,6 +119,7 @@ impl Swarm {
             | Focus::Snapshots
             | Focus::Digests
             | Focus::Repairs
+            | Focus::Replacements
             | Focus::DamagedForks => {
                 vec![(Put, 10), (Delete, 1), (Read, 1)]
             }

@@ -67,6 +67,9 @@ impl Error for CallError {}
 /// another member.
 const BEHIND: &str = "there is no connection available";
 
+/// Message with which a learner refuses a call.
+pub(crate) const LEARNER: &str = "etcdserver: rpc not supported for learner";
+
 /// Returns true if the server was not reached or could not accept the call.
 pub fn is_unreached(status: &Status) -> bool {
     // Only a status that tonic has made from an error of the connection has a source.
@@ -75,24 +78,38 @@ pub fn is_unreached(status: &Status) -> bool {
     status.code() == Code::Unavailable || is_broken || is_unsent(status)
 }
 
-/// Returns true if the server has certainly not begun the call: there was no connection, it ended before it took the call, the
-/// server has refused the stream, or it is behind its cluster.
+/// Returns true if the server has certainly not executed the call, so that even a write may be sent again.
+pub(crate) fn is_unexecuted(status: &Status) -> bool {
+    is_unsent(status) || is_refusal(status.code(), status.message())
+}
+
+/// Returns true if a member sends this status in place of beginning a call, which another member may serve.
+pub(crate) fn is_refusal(code: Code, message: &str) -> bool {
+    matches!(
+        (code, message),
+        (Code::Unavailable, BEHIND) | (Code::FailedPrecondition, LEARNER)
+    )
+}
+
+/// Returns true if the server has certainly not received the request: there was no connection, it ended before it took the call, it
+/// has no stream IDs left, or the server has refused the stream.
 ///
-/// Source: RFC 9113, section 8.7.
+/// Source: RFC 9113, sections 5.1.1 and 8.7.
 pub(crate) fn is_unsent(status: &Status) -> bool {
-    if status.code() == Code::Unavailable && status.message() == BEHIND {
-        return true;
-    }
-    let is_refused = |error: &h2::Error| {
-        error.is_remote()
-            && (error.is_go_away() || error.reason() == Some(h2::Reason::REFUSED_STREAM))
-    };
     let mut causes = iter::successors(status.source(), |&error| error.source());
     causes.any(|cause| {
         cause.is::<ConnectError>()
             || cause.downcast_ref().is_some_and(hyper::Error::is_canceled)
-            || cause.downcast_ref().is_some_and(is_refused)
+            || cause.downcast_ref().is_some_and(has_no_stream)
     })
+}
+
+/// Returns true if the server has refused the stream of a call, or if this side could not open one.
+fn has_no_stream(error: &h2::Error) -> bool {
+    let is_refused = error.is_remote()
+        && (error.is_go_away() || error.reason() == Some(h2::Reason::REFUSED_STREAM));
+    // h2 has no method that tells this error from others.
+    is_refused || error.to_string().ends_with("stream ID overflowed")
 }
 
 /// Formats a status as Go's gRPC library does.
@@ -196,11 +213,34 @@ const KNOWN: &[&str] = &[
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use super::*;
 
     #[test]
     fn known_messages_are_sorted_for_binary_search() {
         assert!(KNOWN.is_sorted());
+    }
+
+    #[tokio::test]
+    async fn call_without_a_stream_id_is_unexecuted() {
+        let (socket, _server) = tokio::io::duplex(1024);
+        let mut builder = h2::client::Builder::new();
+        builder.initial_stream_id(u32::MAX >> 1);
+        let (mut client, _connection) = builder.handshake::<_, Bytes>(socket).await.unwrap();
+        let request = http::Request::post("http://localhost/").body(()).unwrap();
+        let _last_stream = client.send_request(request, false).unwrap();
+        let error = client.ready().await.unwrap_err();
+        assert!(is_unexecuted(&Status::from_error(error.into())));
+    }
+
+    #[test]
+    fn call_on_a_stream_that_broke_may_be_executed() {
+        let reset = h2::Error::from(h2::Reason::INTERNAL_ERROR);
+        assert!(!is_unexecuted(&Status::from_error(reset.into())));
+        assert!(!is_unexecuted(&Status::unavailable(
+            "etcdserver: leader changed"
+        )));
     }
 
     #[test]

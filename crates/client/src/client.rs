@@ -1,10 +1,11 @@
 //! Client for calls to the servers: connects to an endpoint that responds, logs in, and retries.
 //!
 //! Source: the behaviour of etcd v3.7.1's Go client. A call waits until an endpoint can be connected or its deadline
-//! passes. Reads are retried if the server was not reached; writes only if they were not sent. An expired token is
+//! passes. Reads are retried if the server was not reached; writes only if they were not executed. An expired token is
 //! replaced by a new login.
 
 mod connect;
+mod fitness;
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 use tonic_prost::ProstCodec;
 
-use crate::call_error::{CallError, is_unreached, is_unsent};
+use crate::call_error::{CallError, LEARNER, is_unexecuted, is_unreached};
 use crate::channel::{ConnectError, Opened};
 use crate::deadline::{Deadline, with_deadline};
 use crate::raw_channel::RawCodec;
@@ -90,7 +91,7 @@ impl Client {
     }
 
     /// Calls a unary method of the etcd API. `method` has the form `KV/Put`. Sends the call again after a new login if
-    /// the token was stale, and on the next endpoint if it was not sent, or if it got no response and `retry` allows it.
+    /// the token was stale, and on the next endpoint if it was not executed, or if it got no response and `retry` allows it.
     ///
     /// # Errors
     /// If the deadline passes, or if the server rejects the call.
@@ -247,10 +248,10 @@ impl Client {
         *self.next.borrow_mut() = index;
     }
 
-    /// Unwraps the result of opening a stream. If the call was never sent, drops the channel, so that the next one
+    /// Unwraps the result of opening a stream. If the call was not executed, drops the channel, so that the next one
     /// tries another endpoint.
     fn stream_of<A>(&self, response: Result<Response<A>, CallError>) -> Result<A, CallError> {
-        if matches!(&response, Err(CallError::Status(status)) if is_unsent(status)) {
+        if matches!(&response, Err(CallError::Status(status)) if is_unexecuted(status)) {
             self.drop_channel();
         }
         response.map(Response::into_inner)
@@ -386,8 +387,8 @@ impl Client {
 
     /// Returns true if a call that has failed `failures` times, last with `error`, may be sent again.
     ///
-    /// Also logs the failure unless the call was never sent, and drops the connection if the server was unreachable or
-    /// unavailable, so that the next attempt uses the next endpoint.
+    /// Also drops the connection if another member may do better, so that the next attempt uses the next endpoint. Logs the
+    /// failure, unless the call was not executed and is sent again.
     fn retry_elsewhere(
         &self,
         method: &str,
@@ -395,17 +396,22 @@ impl Client {
         error: &CallError,
         retry: RetryPolicy,
     ) -> bool {
-        let (is_unsent, is_unanswered) = match error {
-            CallError::Status(status) => (is_unsent(status), is_unreached(status)),
+        let has_others = self.settings.endpoints.len() > 1;
+        let (is_unexecuted, is_unanswered) = match error {
+            // Waiting does not help with a learner.
+            _ if error.is(LEARNER) && !has_others => (false, false),
+            CallError::Status(status) => (is_unexecuted(status), is_unreached(status)),
             _ => (false, false),
         };
-        if !is_unsent {
+        if !is_unexecuted {
             self.warn(method, failures - 1, error);
         }
-        if is_unanswered {
+        let is_late = matches!(error, CallError::DeadlineExceeded);
+        if is_unexecuted || is_unanswered || (is_late && has_others) {
             self.drop_channel();
         }
-        let is_safe_to_resend = is_unsent || (is_unanswered && retry == RetryPolicy::Repeatable);
+        let is_safe_to_resend =
+            is_unexecuted || (is_unanswered && retry == RetryPolicy::Repeatable);
         is_safe_to_resend && failures < ATTEMPTS_MAX
     }
 

@@ -1,9 +1,10 @@
 //! Calls with encoded messages on one endpoint, for proxies.
 
 use std::error::Error;
+use std::fmt;
+use std::iter;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fmt, iter};
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 use http::uri::PathAndQuery;
@@ -13,6 +14,7 @@ use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Request, Status, Streaming};
 
+use crate::call_error::{is_refusal, is_unsent};
 use crate::channel::{self, ConnectError, Reconnect};
 use crate::endpoint::Endpoint;
 use crate::gated_channel::{Gate, GatedChannel};
@@ -38,7 +40,7 @@ pub struct RawChannel {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RawError {
-    /// The endpoint could not be connected, so the server has not received the call.
+    /// The call got no connection or no stream, so the server has not received it.
     NotSent(String),
     /// The connection or the stream broke. The server may have executed the call.
     Interrupted(String),
@@ -133,7 +135,23 @@ impl RawChannel {
             return Err(RawError::NotSent(error.to_string()));
         }
         let call = grpc.streaming(request, PathAndQuery::from_static(path), RawCodec);
-        Ok(RawResponses(call.await.map_err(convert)?.into_inner()))
+        match call.await {
+            Ok(response) => Ok(RawResponses(response.into_inner())),
+            Err(status) if is_unsent(&status) => Err(RawError::NotSent(unsent_reason(&status))),
+            Err(status) => Err(convert(status)),
+        }
+    }
+}
+
+impl RawError {
+    /// Returns true if the server has certainly not executed the call, so that even a write may be sent again.
+    #[doc(hidden)]
+    pub fn is_unexecuted(&self) -> bool {
+        match self {
+            Self::NotSent(_) => true,
+            Self::Interrupted(_) => false,
+            Self::Status(code, message) => is_refusal((*code).into(), message),
+        }
     }
 }
 
@@ -165,13 +183,20 @@ impl fmt::Display for RawError {
 
 impl Error for RawError {}
 
-/// Converts a status into "not sent", "interrupted" or the server's own status. Only a status that tonic has made from
-/// a connection error has a source.
-fn convert(status: Status) -> RawError {
+/// Returns the reason why a call was not sent.
+fn unsent_reason(status: &Status) -> String {
     let mut sources = iter::successors(status.source(), |&error| error.source());
     match sources.find_map(|error| error.downcast_ref::<ConnectError>()) {
-        Some(error) => RawError::NotSent(error.to_string()),
-        None if status.source().is_some() => RawError::Interrupted(status.message().to_owned()),
+        Some(error) => error.to_string(),
+        None => status.message().to_owned(),
+    }
+}
+
+/// Converts a status into "interrupted" or the server's own status. Only a status that tonic has made from a connection
+/// error has a source.
+fn convert(status: Status) -> RawError {
+    match status.source() {
+        Some(_) => RawError::Interrupted(status.message().to_owned()),
         None => RawError::Status(status.code().into(), status.message().to_owned()),
     }
 }

@@ -8,6 +8,7 @@
 mod commands;
 mod connections;
 mod container;
+mod failover;
 mod locks;
 mod offline;
 mod program;

@@ -1,15 +1,17 @@
-//! Finds an endpoint that responds.
+//! Finds an endpoint that can serve.
 
 use std::time::Duration;
 
 use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Client;
+use super::fitness::{self, Fitness};
 use crate::call_error::CallError;
 use crate::channel::{self, ConnectError, Opened, Reconnect};
 use crate::deadline::{Deadline, with_deadline};
 use crate::endpoint::Endpoint;
-use crate::settings::Warning;
+use crate::settings::{Settings, Warning};
 
 /// Shortest and longest pause after all endpoints have failed. It doubles each time.
 const RECONNECT_MIN: Duration = Duration::from_millis(50);
@@ -22,6 +24,13 @@ const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 ///
 /// Source: grpc-go v1.82.1 clientconn.go `minConnectTimeout`.
 const ONLY_RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// An endpoint that has responded.
+struct Dialed {
+    at: usize,
+    opened: Opened,
+    fitness: Fitness,
+}
 
 impl Client {
     /// Returns the current channel with the index of its endpoint. If there is none or it has closed, dials the
@@ -36,7 +45,7 @@ impl Client {
         let dial = async {
             let mut pause = RECONNECT_MIN;
             loop {
-                if let Some(dialed) = self.dial(deadline.is_none()).await {
+                if let Some(dialed) = self.dial(deadline).await {
                     return Ok(dialed);
                 }
                 tokio::time::sleep(pause).await;
@@ -53,44 +62,44 @@ impl Client {
         Ok((at, channel))
     }
 
-    /// Dials the endpoints in turn, and returns the index and the channel of the first that responds; `None` if all
-    /// have failed. A slow endpoint does not hold up the others. `waits_forever` is true if the call has no deadline.
-    async fn dial(&self, waits_forever: bool) -> Option<(usize, Opened)> {
-        let endpoints = &self.settings.endpoints;
+    /// Dials the endpoints in turn, and returns the index and the channel of the first that is fit. A slow endpoint does
+    /// not hold up the others. If none is fit, returns the best of those that respond; `None` if all have failed.
+    async fn dial(&self, deadline: Deadline) -> Option<(usize, Opened)> {
+        let count = self.settings.endpoints.len();
         let first = *self.next.borrow();
-        let timeout = if endpoints.len() == 1 {
-            ONLY_RESPONSE_TIMEOUT
-        } else {
-            FIRST_RESPONSE_TIMEOUT
-        };
-        let mut undialed = (0..endpoints.len()).map(|turn| (first + turn) % endpoints.len());
+        let mut undialed = (0..count).map(|turn| (first + turn) % count);
         let mut dials = JoinSet::new();
+        let mut best: Option<Dialed> = None;
+        let end_of_search = end_of_search(deadline);
         loop {
             if let Some(at) = undialed.next() {
-                // The first endpoint of the list decides whether the others use TLS, except that `https` and `unixs` always do.
-                let endpoint =
-                    Endpoint::parse(&endpoints[at]).following(&Endpoint::parse(&endpoints[0]));
-                let settings = self.settings.clone();
-                dials.spawn(async move {
-                    let opened =
-                        channel::open(endpoint, &settings, timeout, Reconnect::Never).await;
-                    (at, opened)
-                });
-            } else if dials.is_empty() {
-                return None;
+                dials.spawn(dial_one(self.settings.clone(), at));
             }
-            // While endpoints remain, the next one is dialed after a short delay, or as soon as a dial fails.
-            let finished = if undialed.len() == 0 {
-                dials.join_next().await
-            } else {
-                let next = tokio::time::timeout(CONNECTION_ATTEMPT_DELAY, dials.join_next());
+            let finished = if undialed.len() > 0 {
+                // The next endpoint is dialed after a short delay, or as soon as a dial ends.
+                let next = timeout(CONNECTION_ATTEMPT_DELAY, dials.join_next());
                 next.await.unwrap_or_default()
+            } else if best.is_some() {
+                let next = timeout_at(end_of_search, dials.join_next());
+                next.await.unwrap_or_default()
+            } else {
+                dials.join_next().await
             };
-            if let Some(Ok((at, opened))) = finished {
-                match opened {
-                    Ok(channel) => return Some((at, channel)),
-                    Err(error) => self.record(error, waits_forever),
+            match finished {
+                Some(Ok(Ok(dialed))) if dialed.fitness == Fitness::Fit => {
+                    return Some((dialed.at, dialed.opened));
                 }
+                Some(Ok(Ok(dialed))) => {
+                    if best
+                        .as_ref()
+                        .is_none_or(|best| dialed.fitness > best.fitness)
+                    {
+                        best = Some(dialed);
+                    }
+                }
+                Some(Ok(Err(error))) => self.record(error, deadline.is_none()),
+                None if undialed.len() == 0 => return best.map(|best| (best.at, best.opened)),
+                None | Some(Err(_)) => {}
             }
         }
     }
@@ -114,4 +123,36 @@ impl Client {
         }
         *recorded = Some(error);
     }
+}
+
+/// Returns the time until which a fit endpoint is awaited in place of an unfit one. It leaves half of its time to the call.
+fn end_of_search(deadline: Deadline) -> Instant {
+    let now = Instant::now();
+    let half = deadline.map_or(Duration::MAX, |deadline| (deadline - now) / 2);
+    now + half.min(FIRST_RESPONSE_TIMEOUT)
+}
+
+/// Connects to the endpoint with the index `at`. If there are others to choose from, also asks for its fitness.
+async fn dial_one(settings: Settings, at: usize) -> Result<Dialed, ConnectError> {
+    let endpoints = &settings.endpoints;
+    // The first endpoint of the list decides whether the others use TLS, except that `https` and `unixs` always do.
+    let endpoint = Endpoint::parse(&endpoints[at]).following(&Endpoint::parse(&endpoints[0]));
+    let is_only = endpoints.len() == 1;
+    let limit = match is_only {
+        true => ONLY_RESPONSE_TIMEOUT,
+        false => FIRST_RESPONSE_TIMEOUT,
+    };
+    let opened = channel::open(endpoint, &settings, limit, Reconnect::Never).await?;
+    let fitness = match is_only {
+        true => Fitness::Fit,
+        false => {
+            let probe = timeout(limit, fitness::probe(opened.channel.clone()));
+            probe.await.unwrap_or(Fitness::Leaderless)
+        }
+    };
+    Ok(Dialed {
+        at,
+        opened,
+        fitness,
+    })
 }

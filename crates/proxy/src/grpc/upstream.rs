@@ -180,10 +180,8 @@ impl Upstream {
             };
             attempts += 1;
             let status = self.handle_error(&connection, &error);
-            let is_unexecuted = matches!(error, RawError::NotSent(_))
-                || status == Status::NOT_SUPPORTED_FOR_LEARNER
-                || status == Status::BEHIND;
-            let may_retry = is_unexecuted || (is_repeatable && status.code() == Code::Unavailable);
+            let may_retry =
+                error.is_unexecuted() || (is_repeatable && status.code() == Code::Unavailable);
             if attempts == ATTEMPTS_MAX || !may_retry {
                 return Err(status);
             }
@@ -215,8 +213,7 @@ impl Upstream {
                 format!("grpc-proxy: lost connection to endpoint: {error}"),
             )
         };
-        let is_member_at_fault =
-            status.code() == Code::Unavailable || status == Status::NOT_SUPPORTED_FOR_LEARNER;
+        let is_member_at_fault = status.code() == Code::Unavailable || error.is_unexecuted();
         if is_member_at_fault && is_pooled && self.with_endpoint(|current| current == endpoint) {
             self.cursor.set(self.cursor.get().wrapping_add(1));
         }

@@ -2,6 +2,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use hyper::header::{HOST, HeaderValue, ORIGIN, USER_AGENT};
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Response, StatusCode};
@@ -25,7 +26,7 @@ const BETA_PREFIX: &str = "/v3beta/";
 /// Header fields that allow web pages of other origins to call, apart from their origin.
 ///
 /// Source: etcd v3.7.1 server/embed/serve.go `addCORSHeader`.
-const CORS: [(&str, &str); 2] = [
+pub(crate) const CORS: [(&str, &str); 2] = [
     (
         "access-control-allow-methods",
         "POST, GET, OPTIONS, PUT, DELETE",
@@ -35,6 +36,7 @@ const CORS: [(&str, &str); 2] = [
         "accept, content-type, authorization",
     ),
 ];
+pub(crate) const ALLOW_ORIGIN: &str = "access-control-allow-origin";
 
 /// Error for a client of the gateway that has a certificate with a common name, and no token.
 const COMMON_NAME_IGNORED: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected";
@@ -210,20 +212,25 @@ impl<S: Service> ClientHttp<S> {
         redirect(request)
     }
 
-    /// Adds the CORS header fields to the response if all origins are allowed, or if that of the request is.
+    /// Returns the value of [`ALLOW_ORIGIN`] if all origins are allowed, or if that of the request is.
+    pub(crate) fn allowed_origin<'a>(
+        &self,
+        origin: impl FnOnce() -> Option<&'a [u8]>,
+    ) -> Option<Bytes> {
+        if allows(&self.options.cors, "*") {
+            return Some(Bytes::from_static(b"*"));
+        }
+        let origin = str::from_utf8(origin()?).ok()?;
+        allows(&self.options.cors, origin).then(|| Bytes::copy_from_slice(origin.as_bytes()))
+    }
+
+    /// Adds the CORS header fields to the response if its origin is allowed.
     fn allow_origin(&self, request: &HeaderMap, response: &mut HeaderMap) {
-        let allowed_origin = if allows(&self.options.cors, "*") {
-            HeaderValue::from_static("*")
-        } else {
-            let Some(origin) = request.get(ORIGIN) else {
-                return;
-            };
-            match origin.to_str() {
-                Ok(name) if allows(&self.options.cors, name) => origin.clone(),
-                _ => return,
-            }
+        let allowed = self.allowed_origin(|| request.get(ORIGIN).map(HeaderValue::as_bytes));
+        let Some(Ok(allowed)) = allowed.map(HeaderValue::from_maybe_shared) else {
+            return;
         };
-        response.insert("access-control-allow-origin", allowed_origin);
+        response.insert(ALLOW_ORIGIN, allowed);
         for (name, value) in CORS {
             response.insert(name, HeaderValue::from_static(value));
         }

@@ -70,13 +70,16 @@ pub enum Traffic {
     Grpc,
     /// Only the JSON gateway, health, metrics and version: `listen-client-http-urls`.
     Http,
+    /// All requests, at `grpc-proxy`.
+    #[doc(hidden)]
+    Proxy,
 }
 
 impl Traffic {
     /// Returns the name in the log.
     pub fn name(self) -> &'static str {
         match self {
-            Self::GrpcAndHttp => "grpc+http",
+            Self::GrpcAndHttp | Self::Proxy => "grpc+http",
             Self::Grpc => "grpc",
             Self::Http => "http",
         }

@@ -49,6 +49,7 @@ mod release;
 mod replay;
 mod request_memory;
 mod resources;
+mod response_fields;
 mod rotation;
 mod server_log;
 mod shadow;

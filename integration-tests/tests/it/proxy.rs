@@ -8,7 +8,7 @@ use quorate_integration_tests::http1::{Request, http_get};
 use quorate_integration_tests::inspect::metric_value;
 use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::requests::{operation, put_request, range_between, txn_request};
-use quorate_integration_tests::{Client, KillOnDrop, ServerSetup, free_port, try_ctl};
+use quorate_integration_tests::{Binary, Client, KillOnDrop, ServerSetup, free_port, try_ctl};
 use quorate_proto::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
 use tempfile::TempDir;
 use tonic::metadata::MetadataMap;
@@ -33,9 +33,19 @@ pub(crate) struct Proxy {
 
 impl Proxy {
     fn spawn(command: &str, endpoints: &str, flags: &str) -> Self {
+        Self::spawn_program(&quorate(), command, endpoints, flags)
+    }
+
+    /// Starts a proxy of this program, without waiting for it.
+    pub(crate) fn spawn_program(
+        program: &Binary,
+        command: &str,
+        endpoints: &str,
+        flags: &str,
+    ) -> Self {
         let dir = TempDir::new().unwrap();
         let endpoint = format!("127.0.0.1:{}", free_port());
-        let child = Command::new(quorate().path())
+        let child = Command::new(program.path())
             .args([
                 command,
                 "start",

@@ -7,6 +7,8 @@ use bytes::Bytes;
 use quorate_http2::StreamClosed;
 
 use super::shared::StreamHandle;
+use crate::client_http::{ALLOW_ORIGIN, CORS};
+use crate::connection_info::{ConnectionInfo, Traffic};
 use crate::message::Message;
 use crate::metadata::encode_grpc_message;
 use crate::method::Method;
@@ -18,6 +20,57 @@ const STATUS: &str = ":status";
 const CONTENT_TYPE: &str = "content-type";
 const GRPC_STATUS: &str = "grpc-status";
 const GRPC_MESSAGE: &str = "grpc-message";
+
+/// Announcement of the trailers, in the header of [`Form::Handler`].
+const TRAILER_NAMES: [(&str, &[u8]); 3] = [
+    ("trailer", b"Grpc-Status"),
+    ("trailer", b"Grpc-Message"),
+    ("trailer", b"Grpc-Status-Details-Bin"),
+];
+
+/// Choice of fields in a response. etcd has two servers for gRPC, and some clients depend on the exact fields.
+///
+/// Source: etcd v3.7.1 server/embed/serve.go `serve`; grpc-go v1.82.1 internal/transport, `writeStatus` in http2_server.go and
+/// handler_server.go.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Form {
+    /// gRPC's own server. `grpc-message` is always sent, and a response without messages is only a header.
+    Native,
+    /// gRPC as a handler of Go's HTTP server. The header announces the trailers, and an empty `grpc-message` is left out.
+    Handler {
+        /// Origin for which the header has the fields of CORS.
+        allowed_origin: Option<Bytes>,
+    },
+}
+
+impl Form {
+    pub(super) fn of(
+        client: &ConnectionInfo,
+        allowed_origin: impl FnOnce() -> Option<Bytes>,
+    ) -> Self {
+        match (client.is_tls, client.traffic) {
+            (true, Traffic::GrpcAndHttp) => Self::Handler {
+                allowed_origin: allowed_origin(),
+            },
+            _ => Self::Native,
+        }
+    }
+
+    /// Returns the header of a response that has trailers.
+    fn header<'a>(&'a self, content_type: &'a [u8]) -> impl Iterator<Item = (&'a str, &'a [u8])> {
+        let (announced, origin): (&[(&str, &[u8])], _) = match self {
+            Self::Native => (&[], None),
+            Self::Handler { allowed_origin } => (&TRAILER_NAMES, allowed_origin.as_deref()),
+        };
+        let cors = origin.into_iter().flat_map(|origin| {
+            let fixed = CORS.map(|(name, value)| (name, value.as_bytes()));
+            fixed.into_iter().chain([(ALLOW_ORIGIN, origin)])
+        });
+        let common = [(STATUS, &b"200"[..]), (CONTENT_TYPE, content_type)];
+        let announced = announced.iter().copied();
+        common.into_iter().chain(cors).chain(announced)
+    }
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SendState {
@@ -33,6 +86,7 @@ enum SendState {
 #[derive(Debug)]
 pub(crate) struct ResponseWriter {
     stream: StreamHandle,
+    form: Form,
     state: SendState,
     /// True if the end of the call was counted.
     is_counted: bool,
@@ -44,14 +98,16 @@ pub(crate) struct ResponseWriter {
 }
 
 impl ResponseWriter {
-    pub(crate) fn new(
+    pub(super) fn new(
         stream: StreamHandle,
+        form: Form,
         content_type: Bytes,
         method: Method,
         thread: Rc<ThreadState>,
     ) -> Self {
         Self {
             stream,
+            form,
             state: SendState::Idle,
             is_counted: false,
             is_report: false,
@@ -71,11 +127,9 @@ impl ResponseWriter {
         let count = message.count();
         let len = message.body_len();
         let payload = SendBuf::new(message, budget);
-        let content_type = &self.content_type;
         let sent = self.stream.send(|http2, id| {
             if !has_header {
-                let header = [(STATUS, &b"200"[..]), (CONTENT_TYPE, &content_type[..])];
-                http2.send_header(id, header.into_iter(), false)?;
+                http2.send_header(id, self.form.header(&self.content_type), false)?;
             }
             http2.send_data(id, payload)
         });
@@ -98,13 +152,10 @@ impl ResponseWriter {
         // An error means that the client is gone.
         let _ = match previous_state {
             SendState::Idle => {
-                send_trailers_only(&self.stream, 200, &self.content_type, error.as_ref())
+                let error = error.as_ref();
+                send_empty(&self.stream, &self.form, 200, &self.content_type, error)
             }
-            SendState::Streaming => with_status(error.as_ref(), |status| {
-                let trailers = status.iter().copied();
-                self.stream
-                    .send(|http2, id| http2.send_trailers(id, trailers))
-            }),
+            SendState::Streaming => send_trailers(&self.stream, &self.form, error.as_ref()),
             SendState::Closed => Ok(()),
         };
     }
@@ -138,25 +189,41 @@ impl Drop for ResponseWriter {
     }
 }
 
-/// Calls `send` with the fields `grpc-status` and, for an error, `grpc-message`. No error means the status OK.
-fn with_status<T>(error: Option<&Status>, send: impl FnOnce(&[(&'static str, &[u8])]) -> T) -> T {
-    let Some(error) = error else {
-        return send(&[(GRPC_STATUS, Code::Ok.text().as_bytes())]);
-    };
-    let message = encode_grpc_message(error.message());
-    send(&[
-        (GRPC_STATUS, error.code().text().as_bytes()),
-        (GRPC_MESSAGE, message.as_bytes()),
-    ])
+/// Returns the value of `grpc-status` and of `grpc-message`. No error means the status OK.
+fn status_values(error: Option<&Status>) -> (&'static str, Cow<'_, str>) {
+    match error {
+        Some(error) => (error.code().text(), encode_grpc_message(error.message())),
+        None => (Code::Ok.text(), Cow::Borrowed("")),
+    }
 }
 
-/// Sends a whole response as one header that also has the gRPC status, which is OK without `error`.
-pub(super) fn send_trailers_only(
+/// Sends the status after a header.
+fn send_trailers(
     stream: &StreamHandle,
+    form: &Form,
+    error: Option<&Status>,
+) -> Result<(), StreamClosed> {
+    let (code, message) = status_values(error);
+    let fields = [
+        (GRPC_STATUS, code.as_bytes()),
+        (GRPC_MESSAGE, message.as_bytes()),
+    ];
+    let is_sent = |(_, value): &(&str, &[u8])| *form == Form::Native || !value.is_empty();
+    stream.send(|http2, id| http2.send_trailers(id, fields.into_iter().filter(is_sent)))
+}
+
+/// Sends a whole response that has no message. Its status is OK without `error`.
+pub(super) fn send_empty(
+    stream: &StreamHandle,
+    form: &Form,
     http_status: u16,
     content_type: &[u8],
     error: Option<&Status>,
 ) -> Result<(), StreamClosed> {
+    if *form != Form::Native && http_status == 200 {
+        stream.send(|http2, id| http2.send_header(id, form.header(content_type), false))?;
+        return send_trailers(stream, form, error);
+    }
     with_trailers_only(http_status, content_type, error, |header| {
         stream.send(|http2, id| http2.send_header(id, header.iter().copied(), true))
     })
@@ -173,14 +240,11 @@ pub(super) fn with_trailers_only<T>(
         200 => "200".into(),
         other => other.to_string().into(),
     };
-    let http_field = (STATUS, http_status.as_bytes());
-    let type_field = (CONTENT_TYPE, content_type);
-    with_status(error, |grpc_fields| {
-        // One or two gRPC fields replace the placeholders. The array avoids an allocation.
-        let placeholder = ("", &b""[..]);
-        let mut header = [http_field, type_field, placeholder, placeholder];
-        let len = 2 + grpc_fields.len();
-        header[2..len].copy_from_slice(grpc_fields);
-        send(&header[..len])
-    })
+    let (code, message) = status_values(error);
+    send(&[
+        (STATUS, http_status.as_bytes()),
+        (CONTENT_TYPE, content_type),
+        (GRPC_STATUS, code.as_bytes()),
+        (GRPC_MESSAGE, message.as_bytes()),
+    ])
 }

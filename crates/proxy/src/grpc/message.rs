@@ -1,16 +1,11 @@
 //! Conversions between bytes and messages.
 use bytes::{Buf, BufMut, Bytes};
 use prost::encoding::{DecodeContext, WireType, skip_field};
-use quorate_frontend::{Code, Message, Status};
+use quorate_frontend::{Message, Status};
 use quorate_proto::Decodable;
 
 pub(super) fn decode<M: Decodable>(bytes: &Bytes) -> Result<M, Status> {
-    quorate_proto::decode(bytes).map_err(|error| {
-        Status::new(
-            Code::Internal,
-            format!("grpc: error unmarshalling {}: {error}", M::NAME),
-        )
-    })
+    Ok(quorate_proto::decode(bytes)?)
 }
 
 pub(super) fn encode(message: &impl prost::Message) -> Bytes {

@@ -165,7 +165,7 @@ fn listen(options: &Options) -> Result<Vec<(Listener, Traffic)>, String> {
         address = options.listen_address,
         "listening for gRPC proxy client requests"
     );
-    let mut listeners = vec![(clients, Traffic::GrpcAndHttp)];
+    let mut listeners = vec![(clients, Traffic::Proxy)];
     if let Some(text) = &options.metrics_url {
         let url = Url::parse(text)
             .ok()

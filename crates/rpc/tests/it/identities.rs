@@ -55,10 +55,7 @@ impl Client {
         let (response, mut send) = http.send_request(head.body(()).unwrap(), false).unwrap();
         send.send_data(body, true).unwrap();
         let (head, mut body) = response.await.unwrap().into_parts();
-        let mut text = head
-            .headers
-            .get("grpc-message")
-            .map_or(Vec::new(), |text| text.as_bytes().into());
+        let mut text = Vec::new();
         while let Some(data) = body.data().await {
             let data = data.unwrap();
             body.flow_control().release_capacity(data.len()).unwrap();
@@ -66,6 +63,11 @@ impl Client {
             if request.method.kind() != MethodKind::Unary {
                 break;
             }
+        }
+        if text.is_empty() {
+            let end = body.trailers().await.unwrap().unwrap_or(head.headers);
+            let message = end.get("grpc-message");
+            text.extend(message.map_or(&[][..], |message| message.as_bytes()));
         }
         String::from_utf8_lossy(&text).into_owned()
     }

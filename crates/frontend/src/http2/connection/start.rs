@@ -12,7 +12,7 @@ use crate::call::Call;
 use crate::gateway::ClientConnection;
 use crate::http2::call::{CallContext, RunningCall, Stream, Unary};
 use crate::http2::request::{certificate, validate_headers};
-use crate::http2::response::send_trailers_only;
+use crate::http2::response::{Form, send_empty};
 use crate::http2::shared::StreamHandle;
 use crate::http2::{MessageStream, ResponseWriter, http_request};
 use crate::method::MethodKind;
@@ -41,12 +41,15 @@ impl<S: Service, T> Connection<S, T> {
     /// Starts a gRPC call, or rejects it: for an invalid header, too many calls, or a bidirectional stream during a shutdown.
     /// A unary call that can be answered at once ends here; any other call is added to `self.calls`.
     fn start_grpc(&mut self, cx: &mut Context<'_>, stream: StreamHandle, head: &RequestHead) {
+        let origin = || head.get("origin").map(|value| &value[..]);
+        let form = Form::of(&self.client.info, || self.http.allowed_origin(origin));
         let accepted = match validate_headers(head) {
             Ok(accepted) => accepted,
             Err(rejected) => {
                 // The client may be gone.
-                let _ = send_trailers_only(
+                let _ = send_empty(
                     &stream,
+                    &form,
                     rejected.http_status,
                     &rejected.content_type,
                     Some(&rejected.status),
@@ -59,7 +62,7 @@ impl<S: Service, T> Connection<S, T> {
         thread.metrics.started(method);
         let content_type = accepted.content_type;
         let mut response =
-            ResponseWriter::new(stream.clone(), content_type, method, thread.clone());
+            ResponseWriter::new(stream.clone(), form, content_type, method, thread.clone());
         // The guard counts one call towards the server's limit. A connection with many calls is refused first.
         let Some(guard) = thread.begin_stream(1, self.calls.len()) else {
             return response.finish(Err(self.requests.refuse(TOO_MANY_CALLS)));

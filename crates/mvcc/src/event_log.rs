@@ -113,14 +113,24 @@ impl EventLog {
     /// # Panics
     /// The revisions leave a gap after the newest one in the log, or one of them has no events.
     pub fn append(&self, revisions: Vec<Arc<RevisionEvents>>) {
+        self.publish(revisions, || ());
+    }
+
+    /// Calls `show_to_readers` and appends the revisions. For [`settled_revision`](EventLog::settled_revision), both are one step.
+    pub(crate) fn publish(
+        &self,
+        revisions: Vec<Arc<RevisionEvents>>,
+        show_to_readers: impl FnOnce(),
+    ) {
         let Some(newest) = revisions.last() else {
-            return;
+            return show_to_readers();
         };
         let newest = newest.main;
         let mut evicted = Vec::new();
         {
             // A signaled hub takes this lock first, so it cannot look for the revisions before they are in the log.
             let mut subscribers = self.subscribers.lock();
+            show_to_readers();
             subscribers.announce(&revisions);
             let mut inner = self.inner.lock();
             for (next, revision) in (self.last_revision() + 1..).zip(revisions) {
@@ -198,6 +208,12 @@ impl EventLog {
     /// Returns the newest appended revision. Without any, returns the revision that was passed to [`EventLog::new`].
     pub fn last_revision(&self) -> i64 {
         self.last.load(Ordering::Acquire)
+    }
+
+    /// Returns the newest revision, after a publication that is in progress. No read of the store has seen a later one.
+    pub(crate) fn settled_revision(&self) -> i64 {
+        let _no_publication = self.subscribers.lock();
+        self.last_revision()
     }
 
     /// Returns the oldest revision in the log, or the next one to come if the log is empty.
@@ -349,6 +365,15 @@ mod tests {
         let log = EventLog::with_revisions_max(1, 1 << 20, 2);
         log.append((2..10).map(|main| revision(main, 100)).collect());
         assert_eq!(read(&log, 8, 100, 100, 1 << 20), Some(vec![8, 9]));
+    }
+
+    #[test]
+    fn settled_revision_is_not_behind_what_readers_have_seen() {
+        let log = EventLog::new(1, 1 << 20);
+        // `settled_revision` waits for this lock.
+        let show_to_readers = || assert!(log.subscribers.is_locked());
+        log.publish(vec![revision(2, 1)], show_to_readers);
+        assert_eq!(log.settled_revision(), 2);
     }
 
     #[test]

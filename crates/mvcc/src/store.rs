@@ -434,12 +434,9 @@ impl Store {
     pub fn publish(&mut self) {
         self.last_change.assert_committed();
         // A client may read as soon as it gets an event, so readers must see the changes first.
-        self.shared.revisions.publish(self.current, self.compact);
-        if !self.unpublished.is_empty() {
-            self.shared
-                .event_log
-                .append(std::mem::take(&mut self.unpublished));
-        }
+        let show_to_readers = || self.shared.revisions.publish(self.current, self.compact);
+        let events = std::mem::take(&mut self.unpublished);
+        self.shared.event_log.publish(events, show_to_readers);
     }
 
     /// Fails if the store is poisoned. Panics if the transaction belongs to another backend.

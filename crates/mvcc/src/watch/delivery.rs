@@ -49,6 +49,7 @@ impl<H: History> WatchHub<H> {
         };
         // Synced watchers are served even if the catch-up has failed.
         self.step_synced()?;
+        self.answer_progress_requests();
         catch_up_result?;
         if self.large_delivery.is_none() {
             self.step_progress();

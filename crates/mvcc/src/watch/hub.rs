@@ -1,7 +1,7 @@
 //! The watch hub: its state, its streams, and the requests of clients. `delivery.rs` has the way of an event through it.
 
 use std::borrow::Cow;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::panic::{RefUnwindSafe, UnwindSafe};
 
 use bytes::Bytes;
@@ -98,6 +98,8 @@ pub struct WatchHub<H = Reader> {
     /// Encoders of large revisions for unsynced watchers, each after its revision, the newest encoder first.
     pub(super) large_encoders: VecDeque<(i64, IndexedEncoder)>,
     pub(super) progress_rounds: VecDeque<ProgressRound>,
+    /// Streams that have requested progress, each with the revision that the response must have at least.
+    pub(super) progress_requests: BTreeMap<StreamId, i64>,
     /// Time of the next progress notifications of each stream, in milliseconds.
     progress_deadlines: BTreeSet<(u64, StreamIndex)>,
     /// Closed streams whose watchers are not removed yet.
@@ -157,6 +159,7 @@ impl<H: History> WatchHub<H> {
             event_ranges: EventRangeCache::default(),
             large_encoders: VecDeque::new(),
             progress_rounds: VecDeque::new(),
+            progress_requests: BTreeMap::new(),
             progress_deadlines: BTreeSet::new(),
             closing_streams: VecDeque::new(),
             random: SplitMix64::new(options.seed),
@@ -207,6 +210,7 @@ impl<H: History> WatchHub<H> {
         self.progress_deadlines
             .remove(&(self.streams.at(at).tick_at_ms, at));
         self.progress_rounds.retain(|round| round.stream != at);
+        self.progress_requests.remove(&stream);
         self.streams.close(at);
         self.closing_streams.push_back(at);
     }
@@ -245,7 +249,7 @@ impl<H: History> WatchHub<H> {
         // it, so the hub cannot skip one that this watcher needs.
         let group = self.groups.acquire(&range);
         self.skip_unwatched();
-        let current = self.source.event_log().last_revision();
+        let current = self.source.event_log().settled_revision();
         let next = if start_revision == 0 {
             current + 1
         } else {
@@ -333,18 +337,16 @@ impl<H: History> WatchHub<H> {
         self.streams.push(at, response);
     }
 
-    /// Sends synced watchers the published events, within a limit of work, then queues one progress response for the whole
-    /// stream. If the stream has no watchers or is full, or if a watcher is not synced or has not reached its start revision,
-    /// no progress is queued, now or later. During the delivery of a large revision, the request waits for its end.
+    /// Queues one progress response for the whole stream, as soon as synced watchers have been sent the events that are
+    /// published now. If the stream then has no watchers or is full, or if a watcher is not synced or has not reached its start
+    /// revision, no progress is queued.
     pub fn request_progress(&mut self, stream: StreamId) {
-        let Some(at) = self.streams.resolve(stream) else {
+        if self.streams.resolve(stream).is_none() {
             return;
-        };
-        self.deliver_published();
-        match &mut self.large_delivery {
-            Some(delivery) => delivery.progress_requests.extend([stream]),
-            None => self.send_progress_if_synced(at),
         }
+        let published = self.deliver_published();
+        self.progress_requests.insert(stream, published);
+        self.answer_progress_requests();
     }
 
     /// Schedules the periodic progress notifications that are due. Later calls of `advance` send them.
@@ -417,7 +419,7 @@ impl<H: History> WatchHub<H> {
     fn push_rejection(&mut self, at: StreamIndex, reason: Cow<'static, str>) {
         let response = WatchResponse {
             watch_id: WatchResponse::NO_WATCH_ID,
-            revision: self.source.event_log().last_revision(),
+            revision: self.source.event_log().settled_revision(),
             created: true,
             canceled: true,
             cancel_reason: reason,
@@ -427,15 +429,16 @@ impl<H: History> WatchHub<H> {
     }
 
     /// Sends synced watchers the events that were published before the current request, so that its response follows them.
-    /// Stops early after a few steps or an error.
-    fn deliver_published(&mut self) {
-        let published = self.source.event_log().last_revision();
+    /// Stops early after a few steps or an error. Returns the revision of the last such event.
+    fn deliver_published(&mut self) -> i64 {
+        let published = self.source.event_log().settled_revision();
         for _ in 0..self.options.watchers_per_step.clamp(1, REQUEST_STEPS_MAX) {
             // An error is dropped here: the next `advance` fails in the same way and returns it.
             if self.synced_revision >= published || self.step_synced().is_err() {
-                return;
+                break;
             }
         }
+        published
     }
 
     /// Removes up to `watchers_per_step` watchers of closed streams, and each closed stream that has none left.

@@ -15,7 +15,6 @@ use super::hub::WatchHub;
 use super::indexed_events::IndexedEvents;
 use super::indexes::{GroupIndex, WatcherIndex};
 use super::interval_tree::Ranges as _;
-use super::message::StreamId;
 use super::watcher::{State, Watcher};
 use crate::{Error, RevisionEvents};
 
@@ -29,8 +28,6 @@ pub(super) struct LargeDelivery {
     next_rank: usize,
     /// Groups that were found and not sent their events yet. A number may belong to a newer group, which has no members.
     groups: BTreeSet<GroupIndex>,
-    /// Streams that have requested progress during the delivery.
-    pub(super) progress_requests: BTreeSet<StreamId>,
 }
 
 impl LargeDelivery {
@@ -49,7 +46,6 @@ impl<H: History> WatchHub<H> {
             last: revisions[revisions.len() - 1].main,
             next_rank: 0,
             groups: BTreeSet::new(),
-            progress_requests: BTreeSet::new(),
         }));
     }
 
@@ -67,11 +63,7 @@ impl<H: History> WatchHub<H> {
         }
         self.synced_revision = delivery.last;
         self.start_future_watchers();
-        for stream in delivery.progress_requests {
-            if let Some(at) = self.streams.resolve(stream) {
-                self.send_progress_if_synced(at);
-            }
-        }
+        self.answer_progress_requests();
         Ok(())
     }
 

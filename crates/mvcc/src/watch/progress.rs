@@ -55,11 +55,25 @@ impl<H: History> WatchHub<H> {
         }
     }
 
+    /// Answers the requests for progress whose revision the hub has reached.
+    pub(super) fn answer_progress_requests(&mut self) {
+        if self.large_delivery.is_some() {
+            return;
+        }
+        for (stream, revision) in std::mem::take(&mut self.progress_requests) {
+            if revision > self.synced_revision {
+                self.progress_requests.insert(stream, revision);
+            } else if let Some(at) = self.streams.resolve(stream) {
+                self.send_progress_if_synced(at);
+            }
+        }
+    }
+
     /// Queues the progress response that the client has requested for a whole stream, if the stream has room and watchers, and
     /// all of them are synced and have reached their start revision.
     ///
     /// Source: etcd v3.7.1 `server/storage/mvcc/watchable_store.go` `progressIfSync`.
-    pub(super) fn send_progress_if_synced(&mut self, at: StreamIndex) {
+    fn send_progress_if_synced(&mut self, at: StreamIndex) {
         let revision = self.synced_revision;
         let stream = self.streams.at_mut(at);
         let all_synced = stream.slow_count == 0

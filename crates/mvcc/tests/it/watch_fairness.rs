@@ -108,6 +108,23 @@ fn large_response_is_not_starved_by_new_events_of_its_stream() {
 }
 
 #[test]
+fn progress_is_not_behind_the_revision_at_its_request() {
+    let store = TestStore::new(1 << 20);
+    let options = WatchOptions {
+        live_revisions_per_step: 1,
+        ..WatchOptions::default()
+    };
+    let mut hub = WatchHub::new(store.clone(), options);
+    let stream = open(&mut hub, from("a", 0));
+    (0..100).for_each(|_| _ = store.put("a", ""));
+    hub.request_progress(stream);
+    while hub.advance().unwrap() {}
+    let responses = hub.take(stream, usize::MAX);
+    let progress = responses.iter().filter(|one| one.watch_id == -1);
+    assert_eq!(Vec::from_iter(progress.map(|one| one.revision)), [101]);
+}
+
+#[test]
 fn file_reads_hold_up_only_the_streams_that_need_them() {
     let mut db = Db::new(Options::default());
     db.put("a", "old");

@@ -254,11 +254,7 @@ impl Stream {
                     .cancel(self.id, cancel.watch_id);
             }
             Some(RequestUnion::ProgressRequest(_)) => {
-                self.context
-                    .watch_driver
-                    .hub
-                    .borrow_mut()
-                    .request_progress(self.id);
+                self.context.watch_driver.request_progress(self.id);
             }
             // Like etcd, ignores unknown requests.
             None => {}

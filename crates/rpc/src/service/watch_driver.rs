@@ -269,6 +269,12 @@ impl WatchDriver {
         self.schedule();
     }
 
+    /// Requests a progress response for a stream. It is not behind any read that has finished.
+    pub(super) fn request_progress(&self, stream: StreamId) {
+        self.refresh_store();
+        self.hub.borrow_mut().request_progress(stream);
+    }
+
     /// Moves the hub to the store of a snapshot, if one was installed. Watchers continue there at their current revisions.
     fn refresh_store(&self) {
         // A store that is replaced before the hub has subscribed to it gives no signal, so the generation is checked again.

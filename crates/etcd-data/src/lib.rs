@@ -22,7 +22,7 @@
 //! | database ahead of a log that ends with a torn write, or ahead and without a term | crash of a follower that catches up; etcd 3.4 | [`Error::StartFirst`] |
 //! | last segment ends with an incomplete record, or one with a sector of zeros, or has data after a zero length | torn write | the log ends before it |
 //! | any other invalid record, a missing segment, a gap in the entries | damage | [`Error::Corrupt`], [`Error::MissingEntries`] |
-//! | no storage version | etcd before 3.6, whose members are those of the v2 store | the members are read from the newest snapshot file and the log |
+//! | no storage version, a cluster version before 3.6, or a snapshot record without members | etcd before 3.6, whose members are those of the v2 store | the members are read from the newest snapshot file and the log |
 //! | the same, and a database that is ahead of the log has other members | stale rows, or a change that was not saved | [`Error::StartFirst`] |
 //! | keys in the v2 store | the v2 API was used | imported for a sole member with [`Options::v2_prefix`]; else [`Error::V2Keys`], unless [`Options::drop_v2_keys`] |
 //! | database and log have no member in common | files of two clusters | [`Error::ForeignDatabase`] |

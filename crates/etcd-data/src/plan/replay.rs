@@ -34,8 +34,7 @@ pub(super) fn replay(
     log: &Log,
 ) -> Result<Replayed, Error> {
     let summary = &database.summary;
-    // Only etcd before 3.6 writes no storage version.
-    let uses_v2_store = summary.storage_version.is_empty();
+    let uses_v2_store = is_of_etcd_before_3_6(database, log);
     let mut membership = None;
     let mut v2_keys = V2Keys::new();
     if uses_v2_store {
@@ -88,6 +87,18 @@ pub(super) fn replay(
         version_max,
         last_v2_index,
     })
+}
+
+/// Returns true if the members in the v2 store count, and not those in the database.
+///
+/// Only etcd before 3.6 writes no storage version, but it keeps that of a backup which it restores. It then still shows in the
+/// cluster version, or before its first start in a snapshot record without members, which only etcd 3.4 writes.
+fn is_of_etcd_before_3_6(database: &Database, log: &Log) -> bool {
+    let summary = &database.summary;
+    let cluster_version = Version::parse(&summary.membership.version);
+    summary.storage_version.is_empty()
+        || cluster_version.is_some_and(|version| version < VERSION_WITHOUT_V2_MEMBERS)
+        || (log.snapshot.index > 0 && log.snapshot_members.is_empty())
 }
 
 /// Returns the JSON of the v2 store at the snapshot, its membership and its number of keys; `None` if there is none.

@@ -261,10 +261,30 @@ fn applied_requests_to_the_v2_store_are_not_kept_for_followers() {
     assert_eq!(extent(&etcd.take_over().unwrap())[..3], [11, 14, 13]);
 }
 
+/// A v2 store with one member.
+const STORE: &str = r#"{"Root":{"Children":{"0":{"Children":{"members":{"Children":{"a":
+    {"Children":{"raftAttributes":{"Value":"{\"peerURLs\":[\"http://a:1\"]}"}}}}}}}}}}"#;
+
+#[test]
+fn members_of_a_newer_backup_that_etcd_3_4_has_restored_come_from_the_snapshot_file() {
+    let backup = without(rows(1, 7), b"a");
+    let backup = set(backup, Table::Members, "b", r#"{"id":11}"#);
+    let mut etcd = SimulatedEtcd::new();
+    etcd.append(1..=1, 1);
+    etcd.commit(1, 1);
+    etcd.snapshot(1, 1);
+    etcd.flush();
+    etcd.write_database("db", &backup);
+    let mark = SnapshotMark { index: 1, term: 1 };
+    let file = snapshot_file::encode(mark, ConfState::default(), STORE.into());
+    etcd.write(&etcd.dirs.snap.join(snapshot_file::name(mark)), file);
+    let plan = Plan::read(&etcd.disk, &etcd.dirs, None).unwrap().unwrap();
+    let ids: Vec<_> = plan.state.members.iter().map(|member| member.id).collect();
+    assert_eq!((ids, plan.is_new_history), (vec![10], true));
+}
+
 /// Returns a member of etcd 3.5 with a snapshot file at 2 and the committed entries up to 10. Its v2 store has one member.
 fn member_of_3_5(applied_index: u64, has_stale_member: bool) -> SimulatedEtcd {
-    const STORE: &str = r#"{"Root":{"Children":{"0":{"Children":{"members":{"Children":{"a":
-        {"Children":{"raftAttributes":{"Value":"{\"peerURLs\":[\"http://a:1\"]}"}}}}}}}}}}"#;
     let mut database = without(rows(applied_index, 2), b"storageVersion");
     database = set(database, Table::Cluster, "clusterVersion", "3.5.0");
     if has_stale_member {

@@ -2,8 +2,8 @@
 use std::fmt;
 
 /// Advice for a database without its log.
-pub const LOST_LOG: &str = "check that --wal-dir is correct and that its volume is mounted; if the WAL is lost, replace this member \
-    (in a single-member cluster, see \"The only member lost its WAL\" in the manual)";
+pub const LOST_LOG: &str = "check that --wal-dir is correct and that its volume is mounted; if the flag is new, move the files of \
+    member/wal there; if the WAL is lost, replace this member (in a single-member cluster, see \"The only member lost its WAL\" in the manual)";
 /// Advice for a log that is damaged or incomplete.
 pub const DAMAGED_LOG: &str = "replace this member (in a single-member cluster, keep the WAL and see \"The only member's WAL is \
     corrupt\" in the manual)";

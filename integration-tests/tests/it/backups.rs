@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread;
 
+use quorate_integration_tests::inspect::copy_dir;
 use quorate_integration_tests::{Binary, Ctl, ServerSetup, ctl_ok, free_port, quoratectl};
 
 use crate::assertions::assert_has;
@@ -157,6 +158,37 @@ fn restored_backup_has_same_keys_leases_users_and_hashes() {
 }
 
 /// `snapshot save` writes the backup, and nothing else, to a pipe or with `-` to standard output.
+#[test]
+fn restore_without_the_wal_dir_serves_but_an_old_wal_in_the_data_directory_is_not_used() {
+    let dir = tempfile::tempdir().unwrap();
+    let (setup, _server) = start_member(&[]);
+    let member = Member::of(&setup);
+    member.run_ok("put a 1");
+    let backup = dir.path().join("backup");
+    member.save(&backup);
+    let etcdutl = Binary::reference().unwrap().as_ref().map(etcdutl_of);
+    for program in etcdutl.into_iter().chain([quoratectl()]) {
+        let home = tempfile::tempdir().unwrap();
+        let wal_dir = home.path().join("wal");
+        let copy = new_member(&["--wal-dir", text(&wal_dir)]);
+        let copy = copy.with_data_dir(&home.path().join("data"));
+        restore(&program, &backup, &copy.data_dir(), &[]);
+        let usual_dir = copy.data_dir().join("member/wal");
+        let first_wal = home.path().join("first");
+        copy_dir(&usual_dir, &first_wal).unwrap();
+        let mut server = copy.start().unwrap();
+        assert_eq!(Member::of(&copy).run_ok("get a"), "a\n1\n");
+        Member::of(&copy).run_ok("put b 2");
+        server.terminate().unwrap();
+
+        fs::remove_dir_all(&wal_dir).unwrap();
+        fs::remove_dir_all(&usual_dir).unwrap();
+        fs::rename(&first_wal, &usual_dir).unwrap();
+        let (_, log) = copy.start_refused().unwrap();
+        assert_has(&log, &["no write-ahead log in"]);
+    }
+}
+
 #[test]
 fn backup_can_be_saved_to_pipe_or_stdout() {
     let dir = tempfile::tempdir().unwrap();

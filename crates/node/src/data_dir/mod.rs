@@ -26,6 +26,7 @@ pub mod recovery;
 mod renamed;
 mod repairs;
 pub(crate) mod reserve;
+mod restored_wal;
 mod set_aside;
 pub(crate) mod snapshot_dir;
 pub(crate) mod unused_space;

@@ -49,8 +49,15 @@ impl Check {
         let config = ctx.config;
         // This only validates the settings.
         OpenArchive::open(config)?;
-        let options = bootstrap_options(config, ctx.budgets, Start::Restart);
+        let mut options = bootstrap_options(config, ctx.budgets, Start::Restart);
         let disk = Arc::new(PinnedDisk::default());
+        if let Some(segment) = DataDir::new(disk.clone(), options.clone()).find_restored_wal() {
+            self.lines.push(format!(
+                "The backup was restored without --wal-dir. Startup would move {} there.",
+                segment.display()
+            ));
+            options.wal_dir = None;
+        }
         let dirs = etcd_files::directories(&options);
         let is_in_use = quorate_etcd_data::is_in_use(&*disk, &dirs);
         let mut dir = DataDir::new(disk.clone(), options);
@@ -253,7 +260,10 @@ impl Check {
         start: Start,
         is_in_use: bool,
     ) -> Result<(), StartError> {
-        let options = bootstrap_options(ctx.config, ctx.budgets, start);
+        let options = bootstrap::Options {
+            start,
+            ..dir.options().clone()
+        };
         let check_flags = machine.conversion_check();
         let check = || etcd_files::check(&**dir.disk(), &options, ctx.config, &check_flags);
         let reads = if is_in_use { LIVE_READS } else { 1 };

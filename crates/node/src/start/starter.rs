@@ -332,6 +332,7 @@ fn read(
             dir.unlock();
             disk.unpin_all();
         }
+        dir.adopt_restored_wal()?;
         dir.lock()?;
         dir.read(may_skip_wal)
     };

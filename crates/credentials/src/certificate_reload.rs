@@ -2,6 +2,7 @@
 //!
 //! Handshakes do not depend on it. Each looks at the files by itself.
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};
@@ -15,7 +16,7 @@ use quorate_net::Clock;
 use quorate_tls::{ClientTls, ServerTls, Validity};
 
 use crate::jwt_keys::JwtKeyFiles;
-use crate::tls::Acceptors;
+use crate::tls::{Acceptors, self_signed_dir};
 
 /// Time between two looks at the files.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -28,6 +29,8 @@ pub struct Credentials {
     /// TLS of the connections to other members.
     pub peer_client: ClientTls,
     jwt: Option<JwtKeyFiles>,
+    /// Directory of the member's own certificates. No peer verifies them and no operator renews them, so they are not reported.
+    self_signed_dir: PathBuf,
     validities: Arc<Mutex<BTreeSet<Validity>>>,
     /// Certificates that were checked for a warning since `warned_at`.
     warned: BTreeSet<Validity>,
@@ -58,6 +61,7 @@ impl Credentials {
             servers: acceptors.servers(),
             peer_client: peer_client.map_err(|error| error.to_string())?,
             jwt: config.jwt.as_ref().map(JwtKeyFiles::open).transpose()?,
+            self_signed_dir: self_signed_dir(&config.data_dir),
             validities: Arc::default(),
             warned: BTreeSet::new(),
             warned_at: Instant::now(),
@@ -121,7 +125,9 @@ impl Credentials {
     /// each.
     fn check_certificates(&mut self) {
         let of_servers = self.servers.iter().flat_map(ServerTls::refresh);
-        let current: BTreeSet<Validity> = of_servers.chain(self.peer_client.refresh()).collect();
+        let mut current: BTreeSet<Validity> =
+            of_servers.chain(self.peer_client.refresh()).collect();
+        current.retain(|validity| !validity.file().starts_with(&self.self_signed_dir));
         if self.warned_at.elapsed() >= WARNING_INTERVAL {
             self.warned = BTreeSet::new();
             self.warned_at = Instant::now();

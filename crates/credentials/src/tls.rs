@@ -1,5 +1,5 @@
 //! TLS of a member at its start: self-signed certificates, the acceptors of its listeners, and the threads for handshakes.
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use quorate_config::{Config, TlsConfig, Url};
 use quorate_disk::{RealDisk, create_dir_durable};
@@ -59,7 +59,7 @@ fn add_self_signed_for(
     create_dir_durable(&RealDisk, data_dir).map_err(|error| failed(error.to_string()))?;
     let hosts = urls.iter().filter(|url| !url.is_unix());
     let hosts: Vec<String> = hosts.map(|url| url.host().to_owned()).collect();
-    let (cert_file, key_file) = self_signed(&data_dir.join("fixtures").join(kind), &hosts, years)
+    let (cert_file, key_file) = self_signed(&self_signed_dir(data_dir).join(kind), &hosts, years)
         .map_err(|error| failed(error.to_string()))?;
     // No authority knows the certificates of such a cluster. As in etcd, nothing is verified.
     let given = std::mem::take(&mut tls.options);
@@ -76,6 +76,12 @@ fn add_self_signed_for(
     options.cipher_suites = given.cipher_suites;
     options.skips_verification = true;
     Ok(())
+}
+
+/// Returns the absolute path of the directory with the certificates that a member makes for itself.
+pub(crate) fn self_signed_dir(data_dir: &Path) -> PathBuf {
+    let dir = data_dir.join("fixtures");
+    std::path::absolute(&dir).unwrap_or(dir)
 }
 
 /// Acceptors for the kinds of listeners that have a URL with TLS and a certificate.

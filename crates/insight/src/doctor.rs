@@ -243,11 +243,16 @@ impl Report {
         let who = Some(examined);
         for (file, days) in metrics.series("quorate_certificate_expiry_days") {
             if days < CERTIFICATE_DAYS_MIN {
-                let problem = format!(
-                    "the certificate in {} has {:.0} days of validity left",
-                    file.concat(),
-                    days.max(0.0)
-                );
+                let file = file.concat();
+                let problem = match days > 0.0 {
+                    true => {
+                        format!("the certificate in {file} has {days:.0} days of validity left")
+                    }
+                    false => format!(
+                        "the certificate in {file} expired {:.0} days ago",
+                        days.abs()
+                    ),
+                };
                 self.add(
                     "certificate",
                     who,

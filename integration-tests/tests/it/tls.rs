@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use quorate_integration_tests::http1::Request;
+use quorate_integration_tests::http1::{Request, http_get};
 use quorate_integration_tests::requests::put_request;
 use quorate_integration_tests::{
     Authority, Binary, Client, ServerSetup, TlsFiles, client_tls, free_port, try_ctl,
@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::launch::{members, quorate, with_args};
+use crate::launch::{members, quorate, start_member, with_args};
 
 /// An authority, and the certificate that it has issued for servers.
 pub(crate) struct Secured {
@@ -275,4 +275,20 @@ fn unusable_settings_stop_the_start_with_their_reason() {
         );
         assert!(!setup.data_dir().exists(), "{arg} has changed something");
     }
+}
+
+#[test]
+fn expiry_of_a_self_signed_certificate_is_not_reported() {
+    let https = format!("https://127.0.0.1:{}", free_port());
+    let (setup, _server) = start_member(&[
+        "--peer-auto-tls",
+        &format!("--listen-peer-urls={https}"),
+        &format!("--initial-advertise-peer-urls={https}"),
+        &format!("--initial-cluster=default={https}"),
+        "--name=default",
+    ]);
+    assert!(setup.data_dir().join("fixtures/peer/cert.pem").exists());
+    let metrics = http_get(&setup.endpoint(), "/metrics");
+    assert!(metrics.contains("etcd_server_has_leader"));
+    assert!(!metrics.contains("cert.pem"), "{metrics}");
 }

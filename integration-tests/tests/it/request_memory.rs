@@ -173,6 +173,15 @@ fn protobuf_bodies(message: &'static MessageDescriptor) -> Vec<Vec<u8>> {
 }
 
 #[test]
+fn v2_role_that_is_too_large_to_store_is_refused_before_it_is_parsed() {
+    let member = Member::start();
+    let paths = r#""","#.repeat(1_300_000);
+    let body = format!(r#"{{"role":"a","permissions":{{"kv":{{"read":[{paths}""]}}}}}}"#);
+    let status = member.send(&member.setup.endpoint(), "PUT /v2/auth/roles/a", &body);
+    assert_eq!(status, Some(400));
+}
+
+#[test]
 fn no_json_body_takes_much_more_memory_than_its_size() {
     let member = Member::start();
     let endpoint = member.setup.endpoint();

@@ -50,7 +50,9 @@ async fn serve(
     target: AuthTarget,
 ) -> Result<Reply, Error> {
     let context = &api.context;
-    let body = exchange.read_json_body().await;
+    let body = exchange
+        .read_json_body(context.options.max_request_bytes)
+        .await;
     let body = body.map_err(|reason| Error::message(400, reason))?;
     let mut request = AuthRequest::parse(call, target, &body)?;
     drop(body);

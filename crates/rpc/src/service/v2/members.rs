@@ -187,7 +187,7 @@ async fn read_peer_urls(exchange: &mut Exchange<'_>) -> Result<Vec<String>, Erro
         ));
     }
     let body = exchange
-        .read_json_body()
+        .read_json_body(super::BODY_BYTES_MAX)
         .await
         .map_err(|reason| Error::message(400, reason))?;
     let request: Option<MemberRequest> =

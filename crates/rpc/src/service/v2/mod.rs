@@ -293,11 +293,14 @@ impl Exchange<'_> {
     }
 
     /// Reads a whole body of JSON, and waits until there is memory to parse it. The memory for its lists is estimated
-    /// from the number of commas, and stays reserved until the reply.
-    async fn read_json_body(&mut self) -> Result<Bytes, &'static str> {
+    /// from the number of commas, and stays reserved until the reply. A body above `bytes_max` is not parsed.
+    async fn read_json_body(&mut self, bytes_max: usize) -> Result<Bytes, &'static str> {
         // A growing list may have twice the room that it needs.
         const ITEM_BYTES: usize = 2 * size_of::<String>();
         let body = self.read_body().await?;
+        if body.len() > bytes_max {
+            return Err("etcdserver: request is too large");
+        }
         let items_max = body.split(|byte| *byte == b',').count();
         let taken = self.client.requests().take_decoded(items_max * ITEM_BYTES);
         self.lists_permit = Some(taken.await.map_err(|_| "http: POST too large")?);

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | a member may run etcd | none, as in etcd |
 //! | no member was full, because the alarm was raised by hand | none |
+//! | a member with an alarm was removed | it counts as one that has space again |
 //! | a member has restarted since the alarm, and cannot know whether it was full | the member counts as one that was |
 //! | a member is full, and the keys deleted since the alarm would not free enough | none: the history stays |
 //! | a member is full, keys were deleted, and a retention is configured | none: the history stays as long as the retention says |
@@ -211,7 +212,10 @@ impl Member {
     ) -> Vec<Request> {
         let compact_revision = self.stores.kv.reader().compact_revision();
         let full_members = || usages.iter().filter(|usage| usage.space == Space::Full);
-        let is_any_freed = usages.iter().any(|usage| usage.space == Space::Freed);
+        let alarms = self.stores.alarms.list(AlarmType::Nospace.into());
+        let is_removed = |alarm: &pb::AlarmMember| self.stores.cluster.is_removed(alarm.member_id);
+        let is_any_freed =
+            usages.iter().any(|usage| usage.space == Space::Freed) || alarms.iter().any(is_removed);
         let alarm = &mut self.quota_monitor.alarm;
         // A member that was full has space again, and none is full any more. If a client has made the space, the alarm
         // stays for `DISARM_DELAY_MS`.

@@ -235,6 +235,18 @@ fn alarm_of_an_unknown_member_ends_only_in_a_restored_cluster() {
 }
 
 #[test]
+fn alarm_of_a_member_ends_with_its_removal() {
+    let mut harness = started(small_quota());
+    let id = add_learner(&mut harness);
+    set_alarm(&mut harness, AlarmAction::Activate, id.0);
+    assert_eq!(settle(&mut harness), (true, false));
+    let change = MemberChange::Remove { id };
+    harness.send(|token| Submission::ChangeMembers { token, change });
+    harness.sync();
+    assert_eq!(settle(&mut harness), (false, false));
+}
+
+#[test]
 fn alarm_that_was_raised_by_hand_stays() {
     let mut harness = started(small_quota());
     harness.put("k000", &"x".repeat(100_000));

@@ -83,6 +83,12 @@ pub enum Error {
          `quoratectl snapshot restore`"
     )]
     Overwritten(PathBuf),
+    /// This segment of Quorate lies among the files of etcd.
+    #[error(
+        "{0} is Quorate's, but the other files are etcd's; if a restored directory was copied over this one, move it aside \
+         and restore into an empty directory"
+    )]
+    MixedFormats(PathBuf),
     /// A conversion of this data directory is running or was interrupted.
     #[error("the conversion of {0} is not complete; start Quorate on this directory to finish it")]
     Converting(PathBuf),

@@ -209,6 +209,9 @@ impl Scan {
         bytes: &[u8],
         is_last: bool,
     ) -> Result<Option<TornWrite>, Error> {
+        if bytes.starts_with(&quorate_wal::SEGMENT_MAGIC) {
+            return Err(Error::MixedFormats(path.to_owned()));
+        }
         // etcd gives a segment its final name only after its first records are durable, so this cannot be a torn write.
         if !record::is_segment_head(bytes) {
             return Err(corrupt(path, 0, "it is not an etcd WAL segment"));

@@ -138,5 +138,7 @@ pub use renamed::*;
 #[doc(hidden)]
 pub use salvage::SalvagedLog;
 pub use segment::{PrepareJob, PrepareStep, PreparedSegment};
+#[doc(hidden)]
+pub use segment_header::MAGIC as SEGMENT_MAGIC;
 pub use types::{Batch, Entry, HardState, Identity, Recovered, SnapshotMark, Synced, TornTail};
 pub use wal::Wal;

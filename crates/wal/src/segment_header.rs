@@ -4,7 +4,7 @@ use crate::fields::Fields;
 use crate::{HardState, Identity, SnapshotMark};
 
 /// First bytes of every segment.
-const MAGIC: [u8; 8] = *b"QRTEWAL\n";
+pub const MAGIC: [u8; 8] = *b"QRTEWAL\n";
 /// Format version that this release writes, and the newest one that it reads.
 pub(crate) const FORMAT_VERSION: u32 = 1;
 /// Size of the segment header in bytes.

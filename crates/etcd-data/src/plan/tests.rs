@@ -153,6 +153,14 @@ fn missing_database_is_rebuilt_from_a_complete_log() {
 }
 
 #[test]
+fn segment_of_quorate_among_those_of_etcd_is_not_called_corrupt() {
+    let etcd = member(&rows(5, 2));
+    let path = etcd.dirs.wal.join("0000000000000001-000000000000000b.wal");
+    etcd.write(&path, quorate_wal::SEGMENT_MAGIC.to_vec());
+    assert!(rejection(&etcd).contains("is Quorate's, but the other files are etcd's"));
+}
+
+#[test]
 fn committed_entries_must_exist() {
     let mut etcd = member(&rows(3, 2));
     etcd.commit(12, 2);

@@ -25,6 +25,7 @@ pub const NAMES: &[&str] = &[
     // Log and snapshots.
     "log segment was released", "log segment was prepared ahead", "snapshot saved", "snapshot saved before its time",
     "snapshot sent", "snapshot was lost on its way", "snapshot received", "snapshot installed",
+    "digest displaced under smaller limits",
     "snapshot installed while compacting", "snapshot installed while flushing",
     "image said who voted in an older cluster", "state sent", "state filled a database", "state was cut short", "state gave way to another", "state damaged and refused",
     "state refused for the disk's sake", "state was there already", "received database installed", "start removed a database in the making",

@@ -382,7 +382,8 @@ impl World {
     /// Installs the received snapshot that waits on a member, and gives the member its new stores.
     fn install(&mut self, number: u64) -> EventResult {
         self.plan_power_loss_in_install(number);
-        let digests_kept = self.plan.limits.thresholds.recent_digests as u64;
+        // A member may have restarted with other limits than those of the plan.
+        let digests_kept = self.machines[&number].limits.thresholds.recent_digests as u64;
         let Some(running) = self.running(number) else {
             return Ok(());
         };
@@ -409,6 +410,8 @@ impl World {
             self.fail(Violation::new("every member knows its digest", text));
         }
         self.installs += 1;
+        let planned_digests = self.plan.limits.thresholds.recent_digests as u64;
+        let is_displaced = checked > install.index && digests_kept < planned_digests;
         if let Some(machine) = self.machines.get_mut(&number) {
             // The snapshot has replaced the corrupted state.
             machine.damage.take_if(|damage| *damage == STATE_DIVERGED);
@@ -421,6 +424,7 @@ impl World {
             (defragments, "snapshot installed while defragmenting"),
             (watches, "watch stream crossed an installation"),
             (is_received, "received database installed"),
+            (is_displaced, "digest displaced under smaller limits"),
         ] {
             if is {
                 self.hit(name);

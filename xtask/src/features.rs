@@ -1,4 +1,5 @@
 //! Checks that the everyday cargo commands enable the same features as continuous integration, so that they share its build.
+//! The two programs must agree too, because `cargo install` builds one after the other.
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -18,6 +19,8 @@ const TESTED: [&str; 6] = [
 
 /// Runs the check.
 pub(crate) fn run(_: &[String]) -> Outcome {
+    let installed = |package| resolve(&["--edges=no-dev", "--package", package]);
+    compare_programs(&installed("quorate-server")?, &installed("quorate-ctl")?)?;
     let shared = resolve(&["--workspace", "--features", ci::features()])?;
     compare("cargo build", &resolve(&["--edges=no-dev"])?, &shared)?;
     for package in TESTED {
@@ -56,9 +59,30 @@ fn compare(command: &str, own: &BTreeSet<String>, shared: &BTreeSet<String>) -> 
     Err(format!("`{command}` lacks some of these features; enable them in xtask/workspace-hack/Cargo.toml\n  {wanted}").into())
 }
 
+/// Fails if a crate that both programs use has other features in one than in the other.
+fn compare_programs(server: &BTreeSet<String>, ctl: &BTreeSet<String>) -> Outcome {
+    let name = |line: &str| line.rsplit_once(": ").map(|(name, _)| name.to_owned());
+    let is_in_ctl = |line: &&String| ctl.iter().any(|other| name(other) == name(line));
+    match server.difference(ctl).find(is_in_ctl) {
+        None => Ok(()),
+        Some(line) => Err(format!(
+            "`cargo install` would compile a crate twice; give it the same features in quorate-ctl as in quorate-server\n  {line}"
+        )
+        .into()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn programs_must_agree_only_on_the_crates_that_both_use() {
+        let server = BTreeSet::from(["a v1.0.0: fs", "b v1.0.0: "].map(str::to_owned));
+        let check = |line: &str| compare_programs(&server, &[line.to_owned()].into());
+        assert!(check("a v1.0.0: fs").is_ok());
+        assert!(check("a v1.0.0: fs,net").is_err());
+    }
 
     #[test]
     fn crate_with_fewer_features_is_named_with_the_shared_ones() {

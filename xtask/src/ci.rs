@@ -1,23 +1,23 @@
 //! Runs the steps of continuous integration.
 //!
-//! The first tests are those of a plain `cargo test`. All tests then run with their whole loops, each in its own process. Those of the
-//! product crates that mostly wait reuse the unoptimized build. The others, and the programs that they start, have the profile `ci`.
+//! Everything is built once, with the settings of the profile `ci`, and each test runs once, with its whole loops. `cargo test` has the
+//! tests of the product's crates, and comes last. The other steps run each of their tests in its own process.
 //!
-//! After the build, two queues of steps run side by side. Tests with real processes mostly wait for timers, and fail if they get no
-//! processor in time. So the steps that only compute run with the lowest priority, and take what those leave.
+//! After the build of the programs, two queues of steps run side by side. Tests with real processes mostly wait for timers, and fail
+//! if they get no processor in time. So the steps that only compute run with the lowest priority, and take what those leave.
 
 use std::error::Error;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::thread;
 use std::time::Instant;
+use std::{env, thread};
 
 use crate::optional::LeftOut;
 use crate::reference::Reference;
 use crate::test_programs::{self, Test};
-use crate::test_runner::Runner;
+use crate::test_runner::{Runner, TEST_THREADS, waiting_jobs};
 use crate::workspace::{cargo, root, run_command, target_dir};
 use crate::{
     Outcome, book, build_server, dependencies, features, layers, optional, promises, sim, tidy,
@@ -30,13 +30,18 @@ const PROTOGEN: &str = "xtask/protogen/Cargo.toml";
 /// Cargo's profile with some optimization.
 pub(crate) const PROFILE: &str = "ci";
 
+/// Variables with which a plain `cargo test` has the settings of [`PROFILE`] and the whole loops. `.ci/run` sets them.
+const TEST_VARIABLES: [(&str, &str); 2] = [
+    ("CARGO_PROFILE_TEST_INHERITS", PROFILE),
+    (test_size::VARIABLE, "1"),
+];
+
 /// Highest nice value.
 const NICE_MAX: i32 = 19;
 
 /// Ignored tests that do not need etcd. Other commands run them.
-const TESTS_OF_OTHER_COMMANDS: [&str; 8] = [
+const TESTS_OF_OTHER_COMMANDS: [&str; 7] = [
     optional::S3_TESTS,
-    optional::S3_CONTRACT_TEST,
     optional::BROWSER_TESTS,
     optional::REVERSE_PROXY_TESTS,
     upgrade::TESTS,
@@ -80,16 +85,30 @@ const fn slow(name: &'static str, run: fn(&Scope) -> Outcome) -> Step {
 struct Scope {
     /// True if it includes what is slow and rarely breaks.
     is_full: bool,
-    /// True if the caller has run `cargo test`.
+    /// True if the caller runs `cargo test` afterwards, with [`TEST_VARIABLES`].
     is_rest: bool,
     runner: Runner,
-    /// Result of the build.
+    /// Tests that `cargo test` does not build.
     tests: OnceLock<Vec<Test>>,
+    /// Tests of the product's crates that `cargo test` builds and ignores.
+    ignored_crate_tests: OnceLock<Vec<Test>>,
     /// True once a step has failed. No further one begins then.
     has_failed: AtomicBool,
 }
 
 impl Scope {
+    /// Returns the profile of the build. With `--rest` it is that of `cargo test`, which then finds its build done.
+    fn profile(&self) -> &'static str {
+        if self.is_rest { "test" } else { PROFILE }
+    }
+
+    /// Returns the path of a program that the build has made.
+    fn program(&self, name: &str) -> Result<PathBuf, Box<dyn Error>> {
+        let dir = if self.is_rest { "debug" } else { PROFILE };
+        Ok(target_dir()?.join(dir).join(name))
+    }
+
+    /// Runs the wanted tests among those that are built.
     fn run_tests(&self, is_wanted: impl Fn(&Test) -> bool) -> Outcome {
         let tests = self.tests.get().expect("the build comes before the tests");
         self.runner
@@ -102,10 +121,14 @@ impl Scope {
 
     /// Returns true if a test belongs to this run, and has no step of its own.
     fn includes(&self, test: &Test) -> bool {
-        match test.is_ignored {
-            true => self.runner.reference.is_some() && !test.matches(&TESTS_OF_OTHER_COMMANDS),
-            false => self.is_full || slow_tests().all(|name| name != test.name),
+        if slow_tests().any(|name| name == test.name) {
+            return self.is_full;
         }
+        if test.name.contains(optional::S3_CONTRACT_TEST) {
+            return env::var_os(optional::S3_VARIABLE).is_some();
+        }
+        !test.is_ignored
+            || (self.runner.reference.is_some() && !test.matches(&TESTS_OF_OTHER_COMMANDS))
     }
 }
 
@@ -116,10 +139,6 @@ const FIRST: &[Step] = &[
     step("features", |_| features::run(&[])),
     step("fmt", |_| fmt()),
     step("book", |_| book::run(&[])),
-    step("cargo test", |scope| match scope.is_rest {
-        true => Err(LeftOut("--rest is set".to_owned()).into()),
-        false => run_command(cargo().arg("test")),
-    }),
     step("build", build),
     step("whole loops", |scope| {
         scope.run_ignored(&[WHOLE_LOOPS_TEST])
@@ -132,8 +151,8 @@ const TIMED: &[Step] = &[
         scope.run_tests(|test| !test.only_computes() && scope.includes(test))
     }),
     step("s3", |scope| {
-        optional::with("QUORATE_MINIO", |_| {
-            scope.run_ignored(&[optional::S3_TESTS, optional::S3_CONTRACT_TEST])
+        optional::with(optional::S3_VARIABLE, |_| {
+            scope.run_ignored(&[optional::S3_TESTS])
         })
     }),
     step("reverse proxies", |scope| {
@@ -146,18 +165,21 @@ const TIMED: &[Step] = &[
             scope.run_ignored(&[optional::BROWSER_TESTS])
         })
     }),
-    step("monitoring", |_| optional::monitoring()),
+    step("monitoring", |scope| {
+        optional::monitoring(&scope.program("quorate")?)
+    }),
 ];
 
 /// Steps whose result does not depend on their speed.
 const COMPUTING: &[Step] = &[
-    step("clippy", |_| clippy()),
+    step("build of cargo test", build_crate_tests),
+    step("clippy", clippy),
     step("scripts", |_| optional::scripts()),
     step("tests without timers", |scope| {
         scope.run_tests(|test| test.only_computes() && scope.includes(test))
     }),
     step("fuzz smoke", |scope| scope.run_ignored(&[FUZZ_SMOKE_TEST])),
-    step("sim", |_| sim::smoke()),
+    step("sim", |scope| sim::smoke(&scope.program("simulator")?)),
     slow("proxy alone", |_| proxy_alone()),
     slow("package", |_| package()),
     slow("doc", |_| doc()),
@@ -166,10 +188,12 @@ const COMPUTING: &[Step] = &[
     slow("promises", |_| promises::run(&[])),
 ];
 
-/// Steps after the two queues. They build, and then depend on timers.
-const LAST: &[Step] = &[slow("server without features", |_| {
-    server_without_features()
-})];
+/// Steps after the two queues. They depend on a build, and then on timers.
+const LAST: &[Step] = &[
+    step("ignored tests of the crates", ignored_crate_tests),
+    slow("server without features", |_| server_without_features()),
+    step("cargo test", cargo_test),
+];
 
 /// Returns the features that build the programs for packages and for fuzzing, and all that needs `protoc` if that is there.
 pub(crate) fn features() -> &'static str {
@@ -185,13 +209,8 @@ fn has_protoc() -> bool {
     Command::new("protoc").arg("--version").output().is_ok()
 }
 
-/// Returns the path of a program that the build has made.
-pub(crate) fn program(name: &str) -> Result<PathBuf, Box<dyn Error>> {
-    Ok(target_dir()?.join(PROFILE).join(name))
-}
-
 /// Runs the steps: with `--full` also the slow ones, and with `--reference DIR` all of them and the tests that need etcd. `--rest`
-/// leaves out `cargo test`.
+/// leaves the last step, `cargo test`, to the caller.
 pub(crate) fn run(args: &[String]) -> Outcome {
     let (rest, args): (Vec<_>, Vec<_>) = args
         .iter()
@@ -210,6 +229,10 @@ pub(crate) fn run(args: &[String]) -> Outcome {
         runner: Runner::new(reference, true),
         ..Scope::default()
     };
+    let is_set = |(name, value): (&str, &str)| env::var(name).is_ok_and(|found| found == value);
+    if scope.is_rest && !TEST_VARIABLES.into_iter().all(is_set) {
+        return Err(format!("--rest needs these variables: {TEST_VARIABLES:?}").into());
+    }
     let begun = Instant::now();
     let mut results = run_queue(FIRST, &scope)?;
     let (timed, computing) = thread::scope(|threads| {
@@ -220,10 +243,11 @@ pub(crate) fn run(args: &[String]) -> Outcome {
         });
         (run_queue(TIMED, &scope), computing.join())
     });
+    let last = run_queue(LAST, &scope);
     scope.runner.report()?;
     results.extend(timed?);
     results.extend(computing.map_err(|_| "a step has panicked")??);
-    results.extend(run_queue(LAST, &scope)?);
+    results.extend(last?);
     println!("{}", results.join("\n"));
     if !has_protoc() {
         println!("ci: LEFT OUT the examples and tests with etcd-client: protoc is not on PATH");
@@ -264,9 +288,12 @@ fn fmt() -> Outcome {
     run_command(cargo().args(["fmt", "--manifest-path", PROTOGEN, "--check"]))
 }
 
-fn clippy() -> Outcome {
+/// Lints all code. With the profile of the build, it reuses the macros and the results of the build scripts.
+fn clippy(scope: &Scope) -> Outcome {
     run_command(cargo().args([
         "clippy",
+        "--profile",
+        scope.profile(),
         "--workspace",
         "--features",
         features(),
@@ -310,24 +337,53 @@ fn server_without_features() -> Outcome {
     )
 }
 
+/// Builds the programs, and the tests outside of the product's crates.
 fn build(scope: &Scope) -> Outcome {
-    let waiting = test_programs::waiting_crates()?;
-    let mut tests = test_programs::build(&["test", "--no-run"])?;
-    tests.retain(|test| waiting.iter().any(|folder| test.dir.ends_with(folder)));
-    build_server(PROFILE)?;
+    build_server(scope.profile())?;
+    let crates = test_programs::crate_folders()?;
     let excluded = Vec::from_iter(
-        waiting
+        crates
             .iter()
             .map(|folder| format!("--exclude=quorate-{folder}")),
     );
-    let mut args = vec!["build", "--profile", PROFILE, "--bins", "--tests"];
+    let mut args = vec!["build", "--profile", scope.profile(), "--bins", "--tests"];
     args.extend(["--features", features(), "--workspace"]);
     args.push("--features=quorate-integration-tests/optimized,quorate-benches/optimized");
     args.extend(excluded.iter().map(String::as_str));
-    tests.extend(test_programs::build(&args)?);
-    tests.sort();
+    let tests = test_programs::build(&args)?;
     scope.tests.get_or_init(|| tests);
     Ok(())
+}
+
+fn build_crate_tests(scope: &Scope) -> Outcome {
+    let mut tests = test_programs::build(&["test", "--no-run", "--profile", scope.profile()])?;
+    tests.retain(|test| test.is_ignored);
+    scope.ignored_crate_tests.get_or_init(|| tests);
+    Ok(())
+}
+
+/// Runs the tests of the product's crates that are slow or need another program, as far as they belong to this run.
+fn ignored_crate_tests(scope: &Scope) -> Outcome {
+    let built = scope.ignored_crate_tests.get().into_iter().flatten();
+    let tests = Vec::from_iter(built.filter(|test| scope.includes(test)));
+    if tests.is_empty() {
+        return Err(LeftOut("each needs --full, --reference or an S3 server".to_owned()).into());
+    }
+    scope.runner.run(&tests)
+}
+
+fn cargo_test(scope: &Scope) -> Outcome {
+    if scope.is_rest {
+        return Err(LeftOut("--rest is set".to_owned()).into());
+    }
+    let mut command = cargo();
+    command.args(["test", "--profile", PROFILE]);
+    command.env(test_size::VARIABLE, "1");
+    command.env(TEST_THREADS, waiting_jobs().to_string());
+    if let Some(reference) = &scope.runner.reference {
+        reference.pass_to(&mut command);
+    }
+    run_command(&mut command)
 }
 
 /// Returns the names of the tests that only a full run has.

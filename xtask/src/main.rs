@@ -46,7 +46,7 @@ struct Command {
 const COMMANDS: &[Command] = &[
     Command {
         name: "ci",
-        usage: "ci [--rest] [--full] [--reference DIR]   the checks of continuous integration; without `cargo test`; also the slow ones; also the tests that need the programs of etcd in DIR",
+        usage: "ci [--rest] [--full] [--reference DIR]   the checks of continuous integration; without the final `cargo test`; also the slow ones; also the tests that need the programs of etcd in DIR",
         run: ci::run,
     },
     Command {

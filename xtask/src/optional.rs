@@ -1,12 +1,15 @@
 //! Steps of continuous integration that need other programs. Each is left out unless a variable has the path of its program.
 
 use std::ffi::OsString;
+use std::path::Path;
 use std::process::Command;
 use std::{env, fmt};
 
+use crate::Outcome;
 use crate::workspace::{cargo, root, run_command};
-use crate::{Outcome, ci};
 
+/// Variable with the path of an S3 server.
+pub(crate) const S3_VARIABLE: &str = "QUORATE_MINIO";
 /// Tests that need an S3 server.
 pub(crate) const S3_TESTS: &str = "archive::s3::";
 /// The test of the contract of a store that needs an S3 server.
@@ -47,11 +50,11 @@ pub(crate) fn scripts() -> Outcome {
 }
 
 /// Checks the alert rules and the dashboard.
-pub(crate) fn monitoring() -> Outcome {
+pub(crate) fn monitoring(server: &Path) -> Outcome {
     with("QUORATE_PROMETHEUS", |dir| {
         let mut command = Command::new("python3");
         command.arg(root().join("packaging/check-monitoring.py"));
-        run_command(command.arg(ci::program("quorate")?).arg(dir))
+        run_command(command.arg(server).arg(dir))
     })
 }
 

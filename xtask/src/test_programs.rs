@@ -13,9 +13,6 @@ use crate::workspace::{cargo, output_of, root};
 /// Folders of the packages whose tests have no timers. They spend their time computing.
 const COMPUTING: &str = "simulator fuzz xtask test-size wal snap backend mvcc lease auth core archive shadow limits etcd-data";
 
-/// Folders of the other product crates whose whole loops take minutes without optimization.
-const WITH_LONG_LOOPS: [&str; 2] = ["console", "node"];
-
 /// One test of a test program.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Test {
@@ -36,15 +33,6 @@ pub(crate) fn crate_folders() -> std::io::Result<Vec<String>> {
         }
     }
     folders.sort();
-    Ok(folders)
-}
-
-/// Returns the folders of the product crates whose tests mostly wait. These take far longer to optimize than to run.
-pub(crate) fn waiting_crates() -> std::io::Result<Vec<String>> {
-    let mut folders = crate_folders()?;
-    for name in COMPUTING.split(' ').chain(WITH_LONG_LOOPS) {
-        folders.retain(|folder| folder != name);
-    }
     Ok(folders)
 }
 

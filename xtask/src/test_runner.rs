@@ -19,12 +19,17 @@ const SHARED_MACHINE: &str = "QUORATE_SHARED_MACHINE";
 const EXIT_EXCLUSIVE: i32 = 75;
 
 /// Variable with the number of tests that run at once.
-const TEST_THREADS: &str = "RUST_TEST_THREADS";
+pub(crate) const TEST_THREADS: &str = "RUST_TEST_THREADS";
 /// Smallest number of tests with timers that run at once. They mostly wait.
 const WAITING_TESTS_MIN: usize = 8;
 
 /// Time after which a running test is named, because it may hang.
 const SLOW_TIME: Duration = Duration::from_secs(60);
+
+/// Test that takes so long that it must begin first, or the run would end with it alone.
+const LONGEST_TEST: &str = "no_json_body_takes_much_more_memory_than_its_size";
+/// Number of slowest tests that a report prints.
+const SLOWEST_TESTS: usize = 10;
 
 /// File with the durations of the last run.
 const TIMES_FILE: &str = "test-times.txt";
@@ -78,8 +83,10 @@ impl Runner {
         if tests.is_empty() {
             return Err("no test matches".into());
         }
+        let mut tests = tests.to_vec();
+        tests.sort_by_key(|test| !test.matches(&[LONGEST_TEST]));
         let mut failed = Vec::new();
-        for (test, mut status) in self.run_shared(tests) {
+        for (test, mut status) in self.run_shared(&tests) {
             if status == Status::Deferred {
                 status = self.run_one(test, Machine::Exclusive);
             }
@@ -97,7 +104,7 @@ impl Runner {
         Err(format!("{count} of {} tests failed\n  {names}", tests.len()).into())
     }
 
-    /// Prints the parts that tests have skipped, and stores the durations, longest first.
+    /// Prints the parts that tests have skipped and the slowest tests, and stores the durations, longest first.
     pub(crate) fn report(&self) -> Outcome {
         let mut results = self.results();
         for part in &results.skipped {
@@ -105,6 +112,9 @@ impl Runner {
         }
         results.times.sort_by_key(|(time, _)| Reverse(*time));
         let lines = Vec::from_iter(results.times.iter().map(|(_, line)| line.as_str()));
+        if lines.len() > SLOWEST_TESTS {
+            print!("slowest tests:\n{}", lines[..SLOWEST_TESTS].concat());
+        }
         let dir = target_dir()?;
         fs::create_dir_all(&dir)?;
         Ok(fs::write(dir.join(TIMES_FILE), lines.concat())?)
@@ -184,11 +194,20 @@ fn report_if_slow<T>(test: &Test, run: impl FnOnce() -> T) -> T {
 
 /// Returns the number of tests that run at once.
 fn jobs(tests: &[&Test]) -> usize {
-    match env::var(TEST_THREADS).map(|text| text.parse()) {
-        Ok(Ok(count @ 1..)) => count,
-        _ if tests.iter().all(|test| test.only_computes()) => processors(),
-        _ => processors().max(WAITING_TESTS_MIN),
+    match tests.iter().all(|test| test.only_computes()) {
+        true => requested_jobs().unwrap_or_else(processors),
+        false => waiting_jobs(),
     }
+}
+
+/// Returns the number of tests with timers that run at once.
+pub(crate) fn waiting_jobs() -> usize {
+    requested_jobs().unwrap_or_else(|| processors().max(WAITING_TESTS_MIN))
+}
+
+fn requested_jobs() -> Option<usize> {
+    let count = env::var(TEST_THREADS).ok()?.parse().ok()?;
+    (count > 0).then_some(count)
 }
 
 /// Returns the parts that lines of the form `TEST: skipped PART` name.

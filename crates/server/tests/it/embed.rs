@@ -347,11 +347,17 @@ fn members_leave_no_thread_and_no_file() {
 }
 
 #[test]
+fn some_starts_leave_no_thread_and_no_file() {
+    if !has_run_alone("some_starts_leave_no_thread_and_no_file") {
+        assert_leaves_nothing(3, || ready(&[SMALL]).stop().unwrap());
+    }
+}
+
+#[test]
+#[ignore = "slow; cargo xtask ci --full runs it"]
 fn thousand_starts_leave_no_thread_and_no_file() {
     if !has_run_alone("thousand_starts_leave_no_thread_and_no_file") {
-        assert_leaves_nothing(test_size::pick(3, 1_000), || {
-            ready(&[SMALL]).stop().unwrap()
-        });
+        assert_leaves_nothing(1_000, || ready(&[SMALL]).stop().unwrap());
     }
 }
 

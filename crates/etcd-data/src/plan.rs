@@ -393,10 +393,14 @@ fn applied_term(database: &Database, log: &Log) -> Result<(u64, bool), Error> {
 /// Returns the error for a database that is ahead of the log in a way that only etcd can resolve. `detail` is appended
 /// to the message.
 fn start_etcd_first(database: &Database, detail: &str) -> Error {
+    let version = match database.summary.term {
+        Some(_) => "",
+        None => " (use etcd 3.4 for the next step, because later versions may refuse this too)",
+    };
     Error::StartFirst {
         format: Format::Etcd,
         why: format!(
-            "{} has applied the entry {}, which the write-ahead log does not contain{detail}",
+            "{} has applied the entry {}, which the write-ahead log does not contain{detail}{version}",
             database.path.display(),
             database.summary.index
         ),

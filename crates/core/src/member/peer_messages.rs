@@ -63,6 +63,13 @@ impl Member {
         let cluster = &self.stores.cluster;
         let own = self.config.member_id;
         let kind = message_validation::validate(&message, own, |id| cluster.is_removed(id))?;
+        if !self.may_communicate_with(message.from()) {
+            // After a restore, a peer is not heard until its history is known. That is no reason for a warning.
+            return match self.data_loss.is_ignored(message.from()) {
+                true => Err(RejectReason::OtherHistory),
+                false => Ok(()),
+            };
+        }
         self.check_sender(&message)?;
         // Dropped without an error: messages of a peer that is not known to share this history, and all messages while
         // this member is suspended because it has lost its files.
@@ -135,14 +142,11 @@ impl Member {
         }
     }
 
-    /// Rejects members with another history. A leader that is the only voter also rejects unknown members: none can
-    /// have been added without its knowledge, so the sender belongs to another cluster, and its term could depose this
-    /// leader. Messages without a term cannot do that, and pass.
+    /// Rejects unknown members if this leader is the only voter: none can have been added without its knowledge, so the
+    /// sender belongs to another cluster, and its term could depose this leader. Messages without a term cannot do that,
+    /// and pass.
     fn check_sender(&self, message: &raftpb::Message) -> Result<(), RejectReason> {
         let from = message.from();
-        if !self.may_communicate_with(from) {
-            return Err(RejectReason::OtherHistory);
-        }
         let is_only_voter = self.is_caught_up_leader() && self.is_sole_voter();
         let is_unknown = self.stores.cluster.member(from).is_none();
         if is_only_voter && is_unknown && message.term() > 0 {

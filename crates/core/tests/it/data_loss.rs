@@ -158,6 +158,7 @@ fn restored_member_ignores_leader_until_its_history_is_confirmed() {
     let beat = heartbeat(LEADER, 1, 0);
     member.handle_messages(vec![beat.clone()]);
     assert_eq!(member_leader(&member), 0);
+    assert_eq!(member.status().messages_rejected(), 0);
     let fresh = [listed_member(MEMBER, false), listed_member(LEADER, false)];
     member.handle_member_list(MemberId(LEADER), &fresh, false);
     member.handle_messages(vec![beat.clone()]);

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Alignment of all positions, lengths and memory addresses in direct I/O, in bytes: one page, which suits all devices.
 pub(crate) const BLOCK_BYTES: u64 = 4096;
@@ -28,6 +29,8 @@ const BUFFER_BYTES_MIN: usize = 64 << 10;
 pub(crate) struct DirectFile {
     file: RealFile,
     buffer: Mutex<AlignedBuffer>,
+    /// True until a transfer of this handle is rejected. A reader of a locked file may turn direct I/O off earlier.
+    is_direct: AtomicBool,
 }
 
 /// Page-aligned buffer for one transfer.
@@ -80,6 +83,7 @@ impl DirectFile {
         DirectFile {
             file,
             buffer: Mutex::default(),
+            is_direct: AtomicBool::new(true),
         }
     }
 
@@ -221,10 +225,11 @@ impl DirectFile {
     }
 
     /// Turns direct I/O off for this file, so that a transfer that was rejected for its alignment can be repeated. Fails if it
-    /// is off already.
+    /// has done so before.
     fn disable_direct_io(&self) -> io::Result<()> {
-        match system::set_direct_io(&self.file.0, false)? {
-            true => Ok(()),
+        match self.is_direct.swap(false, Ordering::Relaxed) {
+            true => system::set_direct_io(&self.file.0, false),
+            // The transfer was rejected for another reason.
             false => Err(io::ErrorKind::InvalidInput.into()),
         }
     }
@@ -296,7 +301,7 @@ impl File for DirectFile {
 }
 
 /// Returns true if the system rejects the alignment of a transfer, or direct I/O as such.
-fn is_rejected(error: &io::Error) -> bool {
+pub(crate) fn is_rejected(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported

@@ -218,7 +218,7 @@ impl<'a> Location<'a> {
 /// The flag is not passed to `open`: if the file system rejects it there, `open` may still have created the file.
 pub(crate) fn with_direct_io(file: RealFile) -> Box<dyn File> {
     match system::set_direct_io(&file.0, true) {
-        Ok(_) => Box::new(DirectFile::new(file)),
+        Ok(()) => Box::new(DirectFile::new(file)),
         Err(_) => Box::new(file),
     }
 }

@@ -3,6 +3,8 @@
 //! On SMB, only the handle that has locked a file can read it, even within one process. So a refused read is repeated through that
 //! handle. The locks stay on the files where etcd and earlier releases look for them. Source: flock(2), "CIFS details".
 
+use crate::direct::is_rejected;
+use crate::system;
 use parking_lot::Mutex;
 use rustix::fs::fstat;
 use std::fs::File;
@@ -31,7 +33,12 @@ pub(crate) fn read_despite_lock<T>(
         return result;
     }
     for holder in locking_handles_of(handle)? {
-        let result = read(&holder);
+        let mut result = read(&holder);
+        // The holder may use direct I/O, which SMB accepts as a flag and then rejects.
+        if result.as_ref().is_err_and(is_rejected) {
+            system::set_direct_io(&holder, false)?;
+            result = read(&holder);
+        }
         if !is_refused(&result) {
             return result;
         }

@@ -47,13 +47,11 @@ mod linux {
         }
     }
 
-    /// Turns direct I/O on or off. Returns true if it was on.
-    pub(crate) fn set_direct_io(file: &File, is_on: bool) -> io::Result<bool> {
-        let before = fcntl_getfl(file)?;
-        let mut flags = before;
+    /// Turns direct I/O on or off.
+    pub(crate) fn set_direct_io(file: &File, is_on: bool) -> io::Result<()> {
+        let mut flags = fcntl_getfl(file)?;
         flags.set(OFlags::DIRECT, is_on);
-        fcntl_setfl(file, flags)?;
-        Ok(before.contains(OFlags::DIRECT))
+        Ok(fcntl_setfl(file, flags)?)
     }
 
     /// Returns the first position from `from` on that is not in a hole. Fails if there is none.
@@ -105,7 +103,7 @@ mod fallback {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    pub(crate) fn set_direct_io(_: &File, _: bool) -> io::Result<bool> {
+    pub(crate) fn set_direct_io(_: &File, _: bool) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
 

@@ -3,6 +3,7 @@
  *
  * - An exclusive flock() is mandatory: no other handle can read or write the file.
  * - A rename over an open file removes that file, and fails.
+ * - A handle can be set to direct I/O, but its transfers then fail.
  * - There are no symbolic links.
  *
  * Source: flock(2), "CIFS details"; Linux 6.1 fs/smb/client/inode.c, cifs_rename2.
@@ -11,6 +12,7 @@
 #define _GNU_SOURCE
 #include <dirent.h>
 #include <errno.h>
+#include <fcntl.h>
 #include <fuse3/fuse.h>
 #include <stdbool.h>
 #include <stdio.h>
@@ -69,11 +71,13 @@ static int share_flock(const char *path, struct fuse_file_info *file, int operat
 
 static int share_read(const char *path, char *bytes, size_t len, off_t offset, struct fuse_file_info *file) {
     if (is_locked_by_other(file->fh)) return -EACCES;
+    if (file->flags & O_DIRECT) return -EINVAL;
     return result_of(pread(file->fh, bytes, len, offset));
 }
 
 static int share_write(const char *path, const char *bytes, size_t len, off_t offset, struct fuse_file_info *file) {
     if (is_locked_by_other(file->fh)) return -EACCES;
+    if (file->flags & O_DIRECT) return -EINVAL;
     return result_of(pwrite(file->fh, bytes, len, offset));
 }
 

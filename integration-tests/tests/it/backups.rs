@@ -179,7 +179,7 @@ fn restore_without_the_wal_dir_serves_but_an_old_wal_in_the_data_directory_is_no
         let mut server = copy.start().unwrap();
         assert_eq!(Member::of(&copy).run_ok("get a"), "a\n1\n");
         Member::of(&copy).run_ok("put b 2");
-        server.terminate().unwrap();
+        server.kill().unwrap();
 
         fs::remove_dir_all(&wal_dir).unwrap();
         fs::remove_dir_all(&usual_dir).unwrap();

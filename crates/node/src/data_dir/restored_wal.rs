@@ -5,16 +5,21 @@ use quorate_disk::create_dir_durable;
 use quorate_etcd_data::{Directories, inspect};
 use quorate_wal::Wal;
 
-use super::bootstrap::{Error, INITIAL_TERM, disk_error};
+use super::bootstrap::{Error, INITIAL_TERM, LOCK_FILE, disk_error};
 use super::moves::move_file;
 use super::{DEFAULT_WAL_DIR, DataDir};
 
 impl DataDir {
     /// Returns the only segment in `member/wal`, if `--wal-dir` has no WAL, and that segment is provably the member's whole WAL:
-    /// it belongs to the database, and neither has seen a leader.
+    /// it belongs to the database, neither has seen a leader, and no member has opened the directory with another WAL.
     pub(crate) fn find_restored_wal(&self) -> Option<PathBuf> {
         let wal_dir = self.options.wal_dir.as_ref()?;
         if Wal::exists(&*self.disk, wal_dir).unwrap_or(true) {
+            return None;
+        }
+        // A member creates this file, durably, before its first write. Its database may not show the writes for some seconds.
+        let lock_file = self.member_dir().join(LOCK_FILE);
+        if self.disk.exists(&lock_file).unwrap_or(true) {
             return None;
         }
         let usual_dir = self.path().join(DEFAULT_WAL_DIR);
@@ -32,11 +37,12 @@ impl DataDir {
         has_never_run.then_some(segment)
     }
 
-    /// Moves the result of [`Self::find_restored_wal`] to `--wal-dir`. The lock must not be held yet.
-    pub(crate) fn adopt_restored_wal(&self) -> Result<(), Error> {
+    /// Moves the result of [`Self::find_restored_wal`] to `--wal-dir`.
+    pub(crate) fn adopt_restored_wal(&mut self) -> Result<(), Error> {
         let Some(segment) = self.find_restored_wal() else {
             return Ok(());
         };
+        self.lock_for_change()?;
         let wal_dir = self.options.wal_dir();
         create_dir_durable(&*self.disk, &wal_dir).map_err(disk_error("create", &wal_dir))?;
         let target = wal_dir.join(segment.file_name().unwrap_or_default());

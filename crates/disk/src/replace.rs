@@ -24,6 +24,16 @@ const REPLACEMENT: &str = "replacement";
 /// Extension, before a number, of a file that is only needed until its replacement is in place.
 const DISPLACED: &str = "displaced";
 
+/// Errors with which a file system declines a call.
+const REFUSALS: [io::ErrorKind; 6] = [
+    io::ErrorKind::StorageFull,
+    io::ErrorKind::QuotaExceeded,
+    io::ErrorKind::ResourceBusy,
+    io::ErrorKind::CrossesDevices,
+    io::ErrorKind::ReadOnlyFilesystem,
+    io::ErrorKind::PermissionDenied,
+];
+
 /// Error of [`replace_file`].
 #[derive(Debug)]
 pub enum ReplaceError {
@@ -53,10 +63,10 @@ pub fn replace_file(disk: &dyn Disk, new: &Path, path: &Path) -> Result<(), Repl
     let Err(error) = rename_over(disk, &replacement, path) else {
         return Ok(());
     };
-    // After other errors, a file that can still be seen may vanish when it is closed.
-    let is_full = error.kind() == io::ErrorKind::StorageFull;
+    // After other errors, a server may have done the rename although cached names say otherwise.
+    let is_refused = REFUSALS.contains(&error.kind());
     let exists = |path| disk.exists(path).unwrap_or(false);
-    if is_full && exists(path) && exists(&replacement) {
+    if is_refused && exists(path) && exists(&replacement) {
         let _ = disk.remove_file(&replacement);
         return Err(ReplaceError::Unchanged(error));
     }

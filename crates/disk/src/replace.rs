@@ -182,20 +182,33 @@ pub fn cancel_replacement(disk: &dyn Disk, path: &Path) -> io::Result<()> {
 }
 
 /// Removes the staged and the displaced versions of the files that exist in `dir`. The caller must have verified these files,
-/// because another program may have created an empty one in the place of a missing one.
+/// because another program may have created an empty one in the place of a missing one. Returns their paths.
 ///
 /// # Errors
 /// Any I/O error.
-pub fn remove_leftovers(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
+pub fn remove_leftovers(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let leftovers = leftovers(disk, dir)?;
+    for leftover in &leftovers {
+        disk.remove_file(leftover)?;
+    }
+    Ok(leftovers)
+}
+
+/// Returns the staged and the displaced versions of the files that exist in `dir`.
+///
+/// # Errors
+/// Any I/O error.
+pub fn leftovers(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut leftovers = Vec::new();
     for name in disk.read_dir(dir)? {
         let leftover = dir.join(name);
         if let Some(path) = original_of(&leftover)
             && disk.exists(&path)?
         {
-            disk.remove_file(&leftover)?;
+            leftovers.push(leftover);
         }
     }
-    Ok(())
+    Ok(leftovers)
 }
 
 /// Moves the file at `path` aside if its file system cannot replace an open file. Returns the new path.

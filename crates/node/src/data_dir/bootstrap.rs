@@ -180,8 +180,15 @@ pub(crate) fn open_with_lock(
     let mut log = check_log_matches_backend(&backend, recovered)?;
     // Only now is it proven that the member needs no other version of its files.
     for dir in etcd_files::directories(options).with_replaced_files() {
-        if let Err(error) = remove_leftovers(&**disk, &dir) {
-            tracing::warn!(path = %dir.display(), %error, "cannot remove an outdated version of a file");
+        match remove_leftovers(&**disk, &dir) {
+            Ok(removed) if removed.is_empty() => {}
+            Ok(removed) => tracing::info!(
+                ?removed,
+                "removed the leftovers of an interrupted replacement"
+            ),
+            Err(error) => {
+                tracing::warn!(path = %dir.display(), %error, "cannot remove an outdated version of a file");
+            }
         }
     }
     if may_shrink {

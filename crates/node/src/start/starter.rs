@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_core::{Handles, Lineage};
+use quorate_disk::replace::leftovers;
 use quorate_disk::{Disk, PinnedDisk};
 use quorate_net::{Listener, ms, unix_time_ms};
 use quorate_proto::etcdserverpb as pb;
@@ -259,12 +260,24 @@ impl Round<'_> {
                 Ok(Some(end)) => return end,
                 Err(error) => {
                     tracing::error!(%error, "bootstrap failed");
+                    self.name_leftovers();
                     self.starter.machine.handle_error(&error);
                     if let Some(stop) = self.starter.keep_cause(Stop::Start(error)) {
                         return Err(stop);
                     }
                 }
             }
+        }
+    }
+
+    /// Logs the other versions of the database, which may have the data that a failed start has missed.
+    fn name_leftovers(&self) {
+        for path in leftovers(&*self.disk, &self.dir.snap_dir()).unwrap_or_default() {
+            tracing::error!(
+                path = %path.display(),
+                "this file is from an interrupted replacement; if etcd or an earlier release has since created an empty database, \
+                 move that away and start again"
+            );
         }
     }
 

@@ -80,11 +80,11 @@ pub fn is_unreached(status: &Status) -> bool {
 
 /// Returns true if the server has certainly not executed the call, so that even a write may be sent again.
 pub(crate) fn is_unexecuted(status: &Status) -> bool {
-    is_unsent(status) || is_refusal(status.code(), status.message())
+    is_unsent(status) || is_turned_away(status.code(), status.message())
 }
 
 /// Returns true if a member sends this status in place of beginning a call, which another member may serve.
-pub(crate) fn is_refusal(code: Code, message: &str) -> bool {
+pub(crate) fn is_turned_away(code: Code, message: &str) -> bool {
     matches!(
         (code, message),
         (Code::Unavailable, BEHIND) | (Code::FailedPrecondition, LEARNER)

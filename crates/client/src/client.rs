@@ -396,23 +396,27 @@ impl Client {
         error: &CallError,
         retry: RetryPolicy,
     ) -> bool {
-        let has_others = self.settings.endpoints.len() > 1;
+        let count = self.settings.endpoints.len();
         let (is_unexecuted, is_unanswered) = match error {
-            // Waiting does not help with a learner.
-            _ if error.is(LEARNER) && !has_others => (false, false),
             CallError::Status(status) => (is_unexecuted(status), is_unreached(status)),
             _ => (false, false),
         };
-        if !is_unexecuted {
+        // Waiting does not help with a learner, so each endpoint gets one attempt.
+        let attempts_max = match error.is(LEARNER) {
+            true => u32::try_from(count).unwrap_or(ATTEMPTS_MAX),
+            false => ATTEMPTS_MAX,
+        };
+        let is_safe_to_resend =
+            is_unexecuted || (is_unanswered && retry == RetryPolicy::Repeatable);
+        let is_resent = is_safe_to_resend && failures < attempts_max;
+        if !(is_unexecuted && is_resent) {
             self.warn(method, failures - 1, error);
         }
         let is_late = matches!(error, CallError::DeadlineExceeded);
-        if is_unexecuted || is_unanswered || (is_late && has_others) {
+        if is_unexecuted || is_unanswered || (is_late && count > 1) {
             self.drop_channel();
         }
-        let is_safe_to_resend =
-            is_unexecuted || (is_unanswered && retry == RetryPolicy::Repeatable);
-        is_safe_to_resend && failures < ATTEMPTS_MAX
+        is_resent
     }
 
     /// Logs a failed attempt of a call through the settings' `warn` function, in the words of etcd's client.

@@ -14,7 +14,7 @@ use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Request, Status, Streaming};
 
-use crate::call_error::{is_refusal, is_unsent};
+use crate::call_error::{is_turned_away, is_unsent};
 use crate::channel::{self, ConnectError, Reconnect};
 use crate::endpoint::Endpoint;
 use crate::gated_channel::{Gate, GatedChannel};
@@ -150,7 +150,7 @@ impl RawError {
         match self {
             Self::NotSent(_) => true,
             Self::Interrupted(_) => false,
-            Self::Status(code, message) => is_refusal((*code).into(), message),
+            Self::Status(code, message) => is_turned_away((*code).into(), message),
         }
     }
 }

@@ -20,6 +20,8 @@ const RECONNECT_MAX: Duration = Duration::from_secs(1);
 const CONNECTION_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// Time that one of several endpoints has for its first response. After it, the others are dialed again.
 const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time for which a fit endpoint is awaited if an unfit one has responded.
+const SEARCH_TIME: Duration = Duration::from_secs(1);
 /// Time that the only endpoint has for its first response.
 ///
 /// Source: grpc-go v1.82.1 clientconn.go `minConnectTimeout`.
@@ -70,7 +72,7 @@ impl Client {
         let mut undialed = (0..count).map(|turn| (first + turn) % count);
         let mut dials = JoinSet::new();
         let mut best: Option<Dialed> = None;
-        let end_of_search = end_of_search(deadline);
+        let mut search_until = None;
         loop {
             if let Some(at) = undialed.next() {
                 dials.spawn(dial_one(self.settings.clone(), at));
@@ -80,7 +82,8 @@ impl Client {
                 let next = timeout(CONNECTION_ATTEMPT_DELAY, dials.join_next());
                 next.await.unwrap_or_default()
             } else if best.is_some() {
-                let next = timeout_at(end_of_search, dials.join_next());
+                let until = *search_until.get_or_insert_with(|| end_of_search(deadline));
+                let next = timeout_at(until, dials.join_next());
                 next.await.unwrap_or_default()
             } else {
                 dials.join_next().await
@@ -125,11 +128,11 @@ impl Client {
     }
 }
 
-/// Returns the time until which a fit endpoint is awaited in place of an unfit one. It leaves half of its time to the call.
+/// Returns the time until which a fit endpoint is awaited in place of an unfit one. It leaves at least half of its time to the call.
 fn end_of_search(deadline: Deadline) -> Instant {
     let now = Instant::now();
     let half = deadline.map_or(Duration::MAX, |deadline| (deadline - now) / 2);
-    now + half.min(FIRST_RESPONSE_TIMEOUT)
+    now + half.min(SEARCH_TIME)
 }
 
 /// Connects to the endpoint with the index `at`. If there are others to choose from, also asks for its fitness.

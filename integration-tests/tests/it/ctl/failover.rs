@@ -29,8 +29,11 @@ fn learner_is_passed_over() {
     let learner = cluster.spare().unwrap();
     cluster.add(learner, None, true).unwrap();
     assert_commands_work(&endpoints(&cluster, &[learner, leader]));
-    let alone = try_ctl(&endpoints(&cluster, &[learner]), None, "put a 2");
-    assert_has(&alone.unwrap_err(), &["rpc not supported for learner"]);
+    cluster.pause(leader, true).unwrap();
+    for places in [&[learner][..], &[learner, leader]] {
+        let refused = try_ctl(&endpoints(&cluster, places), None, "put a 2");
+        assert_has(&refused.unwrap_err(), &["rpc not supported for learner"]);
+    }
 }
 
 #[test]

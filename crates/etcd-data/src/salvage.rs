@@ -131,6 +131,12 @@ pub fn salvage(
     while exists(&**disk, &kept_path(number))? {
         number += 1;
     }
+    // A crash of a release before 0.1.6 may leave no database. The last kept file is put back, and the salvage starts again.
+    let was_interrupted = exists(&**disk, &unfinished)? && number > 1 && !exists(&**disk, &path)?;
+    if was_interrupted {
+        number -= 1;
+        rename(&kept_path(number), &file)?;
+    }
     remove_if_exists(&**disk, &unfinished)?;
     if find_format(&**disk, dirs)? != Some(Format::Quorate) {
         return Err(Error::NoMember {

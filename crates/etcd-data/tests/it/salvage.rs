@@ -396,3 +396,16 @@ fn unreadable_header_costs_nothing_while_the_first_segment_exists() {
         assert_eq!(found, (member.keys(), member.revision()));
     }
 }
+
+/// Releases before 0.1.6 move the damaged file aside while the new one still has its temporary name.
+#[test]
+fn salvage_that_an_earlier_release_began_can_be_repeated() {
+    let member = Member::crashed(false);
+    let disk = member.damaged(&database(), 0, Damage::FlippedBit);
+    let kept = database().with_extension("db.damaged.1");
+    disk.rename(&database(), &kept).unwrap();
+    let unfinished = database().with_extension("db.salvage");
+    disk.poke(&unfinished, vec![1]).unwrap();
+    let (_, found) = in_place(&disk).unwrap();
+    assert_eq!(found, (member.keys(), member.revision()));
+}

@@ -109,6 +109,13 @@ fn log_begins_after_a_database_that_is_ahead_of_it_or_contradicts_it() {
 }
 
 #[test]
+fn advice_names_etcd_3_4_only_for_a_database_without_a_term() {
+    let without_term = member(&without(rows(12, 2), TERM_KEY));
+    assert!(rejection(&without_term).contains("use etcd 3.4"));
+    assert!(!rejection(&member(&rows(8, 1))).contains("etcd 3.4"));
+}
+
+#[test]
 fn torn_write_before_an_applied_entry_is_left_to_etcd() {
     let mut etcd = member(&rows(11, 2));
     let offset = etcd.log.output.len();

@@ -12,9 +12,12 @@ use crate::c_compiler::compile;
 pub(super) struct Mount(PathBuf);
 
 impl Mount {
-    /// Runs `mount` with these arguments and the directory. Reports a skipped test if that is not permitted.
+    /// Runs `mount` with these arguments and the directory, which may also be an existing file. Reports a skipped test if that is
+    /// not permitted.
     pub(super) fn new(args: &[&str], dir: &Path) -> Option<Mount> {
-        fs::create_dir_all(dir).unwrap();
+        if !dir.exists() {
+            fs::create_dir_all(dir).unwrap();
+        }
         let output = Command::new("mount").args(args).arg(dir).output();
         if !output.is_ok_and(|output| output.status.success()) {
             skip(&format!("`mount {}` is not possible", args.join(" "))).unwrap();

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, TryLockError};
 
-use quorate_integration_tests::{Ctl, ServerSetup, ctl_ok};
+use quorate_integration_tests::{Ctl, ServerSetup, ctl_ok, try_ctl};
 
 use super::mounts::Mount;
 use crate::assertions::{assert_has, assert_lacks};
@@ -93,4 +93,42 @@ fn start_finds_the_database_of_an_interrupted_replacement() {
     let _server = setup.start().unwrap();
     assert_has(&run(&setup, "get key"), &["value"]);
     assert!(!displaced.exists() && !snap_dir.join("db.replacement").exists());
+}
+
+#[test]
+fn refused_start_names_the_replacement_beside_an_empty_database() {
+    let setup = new_member(&["--snapshot-count=5"]);
+    let mut server = setup.start().unwrap();
+    for number in 0..20 {
+        run(&setup, &format!("put key value{number}"));
+    }
+    server.terminate().unwrap();
+    let database = setup.data_dir().join("member/snap/db");
+    let replacement = database.with_added_extension("replacement");
+    fs::rename(&database, &replacement).unwrap();
+    File::create(&database).unwrap();
+
+    let (_, log) = setup.start_refused().unwrap();
+    assert_has(&log, &["db.replacement", "move that away and start again"]);
+    fs::remove_file(&database).unwrap();
+    let _server = setup.start().unwrap();
+    assert_has(&run(&setup, "get key"), &["value19"]);
+}
+
+#[test]
+fn member_outlives_the_defragmentation_of_a_database_that_is_a_mount() {
+    let setup = new_member(&[]);
+    setup.start().unwrap().terminate().unwrap();
+    let database = setup.data_dir().join("member/snap/db");
+    let Some(_mount) = Mount::bind(&database, &database) else {
+        return;
+    };
+    let mut server = setup.start().unwrap();
+    write_and_discard(&setup);
+    let refusal = try_ctl(&setup.endpoint(), None, "defrag").unwrap_err();
+    assert_has(&refusal, &["busy"]);
+    run(&setup, "put after defragmentation");
+    server.kill().unwrap();
+    let _server = setup.start().unwrap();
+    assert_has(&run(&setup, "get after"), &["defragmentation"]);
 }

@@ -14,25 +14,16 @@
 //!
 //! Source: Linux 6.1 `fs/smb/client/inode.c` `cifs_rename2`.
 
-use crate::{Disk, OpenMode};
+use crate::{Disk, OpenMode, is_refusal};
 use std::ffi::OsStr;
 use std::io;
+use std::io::ErrorKind::{CrossesDevices, ResourceBusy};
 use std::path::{Path, PathBuf};
 
 /// Extension of a complete file that is about to replace another one.
 const REPLACEMENT: &str = "replacement";
 /// Extension, before a number, of a file that is only needed until its replacement is in place.
 const DISPLACED: &str = "displaced";
-
-/// Errors with which a file system declines a call.
-const REFUSALS: [io::ErrorKind; 6] = [
-    io::ErrorKind::StorageFull,
-    io::ErrorKind::QuotaExceeded,
-    io::ErrorKind::ResourceBusy,
-    io::ErrorKind::CrossesDevices,
-    io::ErrorKind::ReadOnlyFilesystem,
-    io::ErrorKind::PermissionDenied,
-];
 
 /// Error of [`replace_file`].
 #[derive(Debug)]
@@ -64,7 +55,8 @@ pub fn replace_file(disk: &dyn Disk, new: &Path, path: &Path) -> Result<(), Repl
         return Ok(());
     };
     // After other errors, a server may have done the rename although cached names say otherwise.
-    let is_refused = REFUSALS.contains(&error.kind());
+    let is_mount = matches!(error.kind(), ResourceBusy | CrossesDevices);
+    let is_refused = is_refusal(&error) || is_mount;
     let exists = |path| disk.exists(path).unwrap_or(false);
     if is_refused && exists(path) && exists(&replacement) {
         let _ = disk.remove_file(&replacement);

@@ -143,11 +143,7 @@ pub(crate) fn open_with_lock(
     }
     let lock = match lock {
         Some(lock) => lock,
-        None => {
-            let lock = lock_directory(disk, &options.data_dir)?;
-            finish_replacements(&**disk, options)?;
-            lock
-        }
+        None => lock_and_finish_replacements(disk, options)?,
     };
     durability::sync_names_and_notes(&**disk, options)?;
     // Files that a killed start left behind may not be a log yet.
@@ -220,10 +216,15 @@ pub(crate) fn open_with_lock(
     })
 }
 
-/// Puts the files in their place whose replacement was interrupted. The caller holds the lock.
-pub(crate) fn finish_replacements(disk: &dyn Disk, options: &Options) -> Result<(), Error> {
-    let finished = etcd_files::directories(options).finish_replacements(disk);
-    finished.map_err(Error::TakeOver)
+/// Locks the data directory, and puts the files in their place whose replacement was interrupted.
+pub(crate) fn lock_and_finish_replacements(
+    disk: &Arc<dyn Disk>,
+    options: &Options,
+) -> Result<Box<dyn File>, Error> {
+    let lock = lock_directory(disk, &options.data_dir)?;
+    let finished = etcd_files::directories(options).finish_replacements(&**disk);
+    finished.map_err(Error::TakeOver)?;
+    Ok(lock)
 }
 
 /// Makes a member the only one of its cluster, and marks the data directory as the start of a new history, because
@@ -316,10 +317,7 @@ pub(crate) fn exists(disk: &Arc<dyn Disk>, path: &Path) -> Result<bool, Error> {
 
 /// Locks a data directory that has `member`, and returns the handle that holds the lock. Fails with
 /// `Error::InUse` if another process holds it.
-pub(crate) fn lock_directory(
-    disk: &Arc<dyn Disk>,
-    data_dir: &Path,
-) -> Result<Box<dyn File>, Error> {
+fn lock_directory(disk: &Arc<dyn Disk>, data_dir: &Path) -> Result<Box<dyn File>, Error> {
     let path = &data_dir.join("member").join(LOCK_FILE);
     let file = disk
         .open(path, OpenMode::CreateOrOpen)

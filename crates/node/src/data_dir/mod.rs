@@ -43,7 +43,8 @@ use quorate_wal::Wal;
 
 use self::copy::WalUse;
 use crate::data_dir::bootstrap::{
-    Error, LOCK_FILE, Opened, Options, Start, disk_error, etcd_files, exists, lock_directory,
+    Error, LOCK_FILE, Opened, Options, Start, disk_error, etcd_files, exists,
+    lock_and_finish_replacements,
 };
 use crate::data_dir::recovery::Restore;
 
@@ -176,9 +177,7 @@ impl DataDir {
     }
 
     fn take_lock(&mut self) -> Result<(), Error> {
-        let lock = lock_directory(&self.disk, self.path())?;
-        bootstrap::finish_replacements(&*self.disk, &self.options)?;
-        self.lock = Some(lock);
+        self.lock = Some(lock_and_finish_replacements(&self.disk, &self.options)?);
         Ok(())
     }
 

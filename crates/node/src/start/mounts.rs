@@ -3,36 +3,63 @@
     clippy::disallowed_methods,
     reason = "it reads only files of the system"
 )]
+use std::ffi::OsString;
 use std::fs;
+use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
 
-/// Returns the mount point in `/etc/fstab` that contains `dir`, if nothing is mounted there.
+/// Types of the lines that are never mounted, whatever their second column says. Source: fstab(5).
+const UNMOUNTED_TYPES: [&[u8]; 2] = [b"swap", b"ignore"];
+
+/// Returns the mount point in `/etc/fstab` that should hold `dir`, if nothing is mounted there.
 pub(super) fn missing_volume(dir: &Path) -> Option<PathBuf> {
-    let wanted = fs::read_to_string("/etc/fstab").ok()?;
-    let mounted = fs::read_to_string("/proc/self/mounts").ok()?;
+    let wanted = fs::read("/etc/fstab").ok()?;
+    let mounted = fs::read("/proc/self/mounts").ok()?;
     missing_among(&wanted, &mounted, dir)
 }
 
-/// Returns a mount point in the table `wanted` that contains `dir` and is not in the table `mounted`. Ignores `/`.
-fn missing_among(wanted: &str, mounted: &str, dir: &Path) -> Option<PathBuf> {
+/// Returns a mount point in the table `wanted` that contains `dir`, and lies below the innermost mount around `dir`.
+fn missing_among(wanted: &[u8], mounted: &[u8], dir: &Path) -> Option<PathBuf> {
     let dir = resolved(dir);
-    let is_mounted = |point: &PathBuf| mount_points(mounted).any(|other| other == *point);
-    let mut containing_dir = mount_points(wanted)
+    let depth = |point: &PathBuf| point.components().count();
+    let mounts = mount_points(mounted).filter(|point| dir.starts_with(point));
+    let mounted_depth = mounts.map(|point| depth(&point)).max().unwrap_or(1);
+    mount_points(wanted)
         .map(|point| resolved(&point))
-        .filter(|point| dir.starts_with(point));
-    containing_dir.find(|point| point.parent().is_some() && !is_mounted(point))
+        .find(|point| dir.starts_with(point) && depth(point) > mounted_depth)
 }
 
-/// Returns the mount points in a table in the format of `/etc/fstab`, which has them in its second column, and writes a
-/// space as `\040`.
-fn mount_points(table: &str) -> impl Iterator<Item = PathBuf> {
-    let lines = table
-        .lines()
-        .filter(|line| !line.trim_start().starts_with('#'));
-    let points = lines.filter_map(|line| line.split_whitespace().nth(1));
-    points
-        .filter(|point| point.starts_with('/'))
-        .map(|point| point.replace("\\040", " ").into())
+/// Returns the mount points in a table in the format of `/etc/fstab`, which has no character encoding.
+fn mount_points(table: &[u8]) -> impl Iterator<Item = PathBuf> {
+    table.split(|byte| *byte == b'\n').filter_map(|line| {
+        let mut columns = line
+            .split(u8::is_ascii_whitespace)
+            .filter(|column| !column.is_empty());
+        let is_comment = columns.next()?.starts_with(b"#");
+        let point = columns.next()?;
+        let kind = columns.next().unwrap_or_default();
+        let is_volume = !is_comment && point.starts_with(b"/") && !UNMOUNTED_TYPES.contains(&kind);
+        is_volume.then(|| unescaped(point))
+    })
+}
+
+/// Replaces each escape of three octal digits, such as `\040` for a space, with its byte.
+fn unescaped(mut column: &[u8]) -> PathBuf {
+    let mut bytes = Vec::new();
+    while let Some((&first, rest)) = column.split_first() {
+        let digits = rest.get(..3).and_then(|digits| str::from_utf8(digits).ok());
+        match digits.map(|digits| u8::from_str_radix(digits, 8)) {
+            Some(Ok(byte)) if first == b'\\' => {
+                bytes.push(byte);
+                column = &rest[3..];
+            }
+            _ => {
+                bytes.push(first);
+                column = rest;
+            }
+        }
+    }
+    OsString::from_vec(bytes).into()
 }
 
 /// Resolves the links in the part of a path that exists.
@@ -52,19 +79,47 @@ fn resolved(path: &Path) -> PathBuf {
 mod tests {
     use super::*;
 
+    fn missing(wanted: &[u8], mounted: &str, dir: &str) -> Option<PathBuf> {
+        missing_among(wanted, mounted.as_bytes(), Path::new(dir))
+    }
+
     #[test]
     fn only_a_listed_volume_around_the_directory_counts() {
-        let wanted = "a / ext4\nb none swap\n#c /none/off xfs\nd /none/my\\040etcd/ xfs nofail\n";
-        let missing = |mounted, dir| missing_among(wanted, mounted, Path::new(dir));
+        let wanted = b"a / ext4\nb none swap\n#c /none/off xfs\nd /none/my\\040etcd/ xfs nofail\n";
         assert_eq!(
-            missing("", "/none/my etcd/data"),
+            missing(wanted, "", "/none/my etcd/data"),
             Some("/none/my etcd".into())
         );
         assert_eq!(
-            missing("d /none/my\\040etcd xfs", "/none/my etcd/data"),
+            missing(wanted, "d /none/my\\040etcd xfs", "/none/my etcd/data"),
             None
         );
-        assert_eq!(missing("", "/none/my etcd2"), None);
-        assert_eq!(missing("", "/none/off/data"), None);
+        assert_eq!(missing(wanted, "", "/none/my etcd2"), None);
+        assert_eq!(missing(wanted, "", "/none/off/data"), None);
+    }
+
+    #[test]
+    fn line_counts_only_if_no_mount_lies_between_it_and_the_directory() {
+        let wanted = b"a /none auto nofail\nb /none/etcd/wal xfs";
+        let mounted = "r / ext4\nc /none/etcd xfs\n";
+        assert_eq!(missing(wanted, mounted, "/none/etcd"), None);
+        assert_eq!(missing(wanted, mounted, "/none/etcd/data"), None);
+        assert_eq!(missing(wanted, mounted, "/none/db"), Some("/none".into()));
+        assert_eq!(
+            missing(wanted, mounted, "/none/etcd/wal"),
+            Some("/none/etcd/wal".into())
+        );
+    }
+
+    #[test]
+    fn lines_that_are_never_mounted_do_not_count() {
+        let wanted = b"a /none swap sw\nb /none ignore defaults\n";
+        assert_eq!(missing(wanted, "", "/none/data"), None);
+    }
+
+    #[test]
+    fn table_need_not_be_utf_8() {
+        let wanted = b"# Datentr\xe4ger\n\ta\t/none\text4\n";
+        assert_eq!(missing(wanted, "", "/none/data"), Some("/none".into()));
     }
 }

@@ -44,7 +44,7 @@ struct OpenFile {
 #[derive(Debug)]
 struct PinnedDir {
     handle: OwnedFd,
-    /// The path at which a new process would look for it, whatever the working directory of this one becomes.
+    /// Its path as of the working directory at the time of pinning. An embedding program may change that directory.
     absolute: PathBuf,
 }
 
@@ -73,9 +73,9 @@ impl PinnedDisk {
     /// Returns true if the path of a pinned directory is known to lead to nothing, or to another directory.
     #[must_use]
     pub fn has_lost_dir(&self) -> bool {
-        let dirs = Vec::from_iter(self.names.lock().dirs.values().cloned());
-        let is_lost = |dir: &Arc<PinnedDir>| leads_to(&dir.absolute, &dir.handle) == Some(false);
-        dirs.iter().any(is_lost)
+        let dirs = self.names.lock().dirs.clone();
+        dirs.iter()
+            .any(|(path, dir)| self.leads_elsewhere(path, &dir.handle))
     }
 
     /// Returns the path of a file that is open for writing, but that another process has deleted, moved or replaced, so
@@ -96,8 +96,7 @@ impl PinnedDisk {
             };
             // On SMB, the name of a deleted file may lead to it until it is closed.
             let is_deleted = open_file.has_link_count && has_no_links(&file);
-            let leads_elsewhere =
-                |path: &PathBuf| leads_to(&self.absolute(path), &*file) == Some(false);
+            let leads_elsewhere = |path: &PathBuf| self.leads_elsewhere(path, &*file);
             let is_unreachable = is_deleted || paths.iter().all(leads_elsewhere);
             // This disk may have renamed or removed the file meanwhile.
             if is_unreachable && self.names.lock().has_file(&path, &open_file) {
@@ -164,6 +163,12 @@ impl PinnedDisk {
             relative: path,
             path,
         }
+    }
+
+    /// Returns true if a path is known not to lead to an open file or directory, neither as given nor as an absolute path.
+    fn leads_elsewhere(&self, path: &Path, handle: impl AsFd) -> bool {
+        let fails = |path: &Path| leads_to(path, &handle) == Some(false);
+        fails(path) && fails(&self.absolute(path))
     }
 
     fn absolute(&self, path: &Path) -> PathBuf {
@@ -339,13 +344,7 @@ impl Disk for PinnedDisk {
             return Ok(());
         }
         let handle = self.find(path).location().open_dir()?;
-        let mut absolute = std::path::absolute(self.absolute(path))?;
-        // If a mount hid the working directory before this process started, the absolute path leads elsewhere. Only the
-        // given relative path still reaches the directory then.
-        let is_outermost = self.find(path).dir.is_none();
-        if is_outermost && leads_to(&absolute, &handle) != Some(true) {
-            absolute = path.to_owned();
-        }
+        let absolute = std::path::absolute(self.absolute(path))?;
         let dir = Arc::new(PinnedDir { handle, absolute });
         self.names.lock().dirs.insert(path.to_owned(), dir);
         Ok(())

@@ -285,6 +285,20 @@ fn linked_directories_and_a_downgrade_are_no_loss() {
 }
 
 #[test]
+fn renamed_working_directory_is_no_loss_for_a_relative_path() {
+    let setup = with_small_segments().with_args(&["--data-dir=relative"]);
+    let server = setup.start().unwrap();
+    let working_dir = setup.data_dir().parent().unwrap().to_owned();
+    let renamed = working_dir.with_added_extension("renamed");
+    fs::rename(&working_dir, &renamed).unwrap();
+    std::thread::sleep(Duration::from_millis(2_500));
+    let accepts_writes = fill_segments(&setup);
+    fs::rename(&renamed, &working_dir).unwrap();
+    let log = server.log_since_start();
+    assert!(accepts_writes && !log.contains(LOST), "{log}");
+}
+
+#[test]
 fn bind_mount_of_the_same_directory_is_no_loss() {
     let setup = with_small_segments();
     let dir = setup.data_dir();

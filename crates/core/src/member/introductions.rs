@@ -5,7 +5,7 @@
 //!
 //! | the peer | its messages | this member |
 //! |---|---|---|
-//! | is not introduced | are dropped, except writes for this leader's term | asks it, connected or not |
+//! | is not introduced | are dropped, except the proposals of a peer that was introduced before | asks it, connected or not |
 //! | is in line, or too little is known | pass | takes no votes while its own log ends before the commit index of such a voter |
 //! | sends no lineage summary, or cannot be asked for [`PATIENCE_MS`] although it is connected | pass | |
 //! | has another lineage, and this member has no client's data, and lists the peer or is the only voter | are dropped | stops |
@@ -59,6 +59,8 @@ struct Peer {
     acquaintance: Acquaintance,
     /// Commit index in its last lineage summary, or 0 after its connection has ended.
     commit_index: u64,
+    /// True if a new branch has ended an earlier introduction.
+    was_admitted: bool,
     /// True if it must be asked although its messages may pass.
     is_stale: bool,
     /// True while it is asked.
@@ -328,8 +330,8 @@ impl Member {
     }
 
     /// Returns true if a message may go to raft. If its sender is not introduced or has another lineage, requests its
-    /// lineage summary and drops the message, except a write that a sender not yet introduced forwards for this
-    /// leader's term. Votes for this member are dropped while it lacks committed entries.
+    /// lineage summary and drops the message, except a proposal of a sender whose introduction is only being renewed.
+    /// Votes for this member are dropped while it lacks committed entries.
     pub(super) fn admit_by_lineage(&mut self, message: &Message) -> bool {
         use MessageType::{MsgPreVoteResp, MsgProp, MsgVoteResp};
         let from = message.from();
@@ -351,10 +353,10 @@ impl Member {
             state.ask(from, now_ms, self.config.election_timeout_ms());
             return false;
         }
+        // A proposal is not part of any lineage yet, and its sender would not repeat it for seconds.
+        let may_pass = message.r#type() == MsgProp && peer.was_admitted;
         state.ask(from, now_ms, self.config.tick_ms);
-        // A forwarded write for this leader's term passes anyway: its sender would not send it again, and it is not
-        // part of any lineage yet.
-        message.r#type() == MsgProp && self.leads_in(message.term())
+        may_pass
     }
 
     /// Returns true if a voter has reported committed entries that this log lacks. This member must not be elected
@@ -474,6 +476,7 @@ impl Member {
                 let shares_log = *id == raft.leader_id || (is_leader && has_entries);
                 if !shares_log {
                     peer.acquaintance = Acquaintance::Unmet;
+                    peer.was_admitted = true;
                 }
                 peer.is_stale = true;
                 peer.asked_ms = None;

@@ -124,6 +124,54 @@ fn leader_sends_a_heartbeat_to_a_peer_that_introduces_itself() {
 }
 
 #[test]
+fn first_write_does_not_cost_a_slow_follower_its_proposal() {
+    let options = options_with(Lineage::default());
+    let (mut member, wal) = follower_with_options(config(), options, Vec::new());
+    for member_id in [LEADER, OTHER] {
+        member.handle_history_summary(&LineageSummary {
+            cluster_id: config().cluster_id.0,
+            member_id,
+            is_running: true,
+            may_vote: true,
+            ..LineageSummary::default()
+        });
+    }
+    let mut leader = LeaderHarness::elect((member, wal));
+    let proposal_of = |from| Message {
+        r#type: Some(MessageType::MsgProp.into()),
+        from: Some(from),
+        to: Some(config().member_id.0),
+        entries: vec![Entry {
+            data: Some(raw_put(from)),
+            ..Entry::default()
+        }],
+        ..Message::default()
+    };
+    leader.member.handle_messages(vec![proposal_of(OTHER)]);
+    leader.take_sent();
+    leader.commit();
+    assert_eq!(leader.member.history_summary().history.branches.len(), 1);
+
+    let appended = leader.member.status().appended();
+    leader.member.handle_messages(vec![proposal_of(LEADER)]);
+    leader.take_sent();
+    assert_eq!(leader.member.status().appended(), appended + 1);
+}
+
+/// Returns the data of a log entry that puts a key.
+fn raw_put(id: u64) -> bytes::Bytes {
+    let request = pb::InternalRaftRequest {
+        id,
+        put: Some(pb::PutRequest {
+            key: "k".into(),
+            ..pb::PutRequest::default()
+        }),
+        ..pb::InternalRaftRequest::default()
+    };
+    request.encode_to_vec().into()
+}
+
+#[test]
 fn connected_peer_that_cannot_be_asked_is_admitted_after_five_seconds() {
     let mut member = stranger(history(1, false));
     for (now_ms, is_admitted) in [(100, false), (5_000, false), (5_100, true)] {

@@ -4,7 +4,7 @@ pub(crate) mod digests;
 pub(crate) mod hash_checks;
 pub(crate) mod lag;
 pub(crate) mod learners;
-pub(crate) mod moves;
+pub mod moves;
 pub mod rejoin;
 pub mod repair;
 pub(crate) mod scrub;

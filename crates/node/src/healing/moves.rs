@@ -17,7 +17,8 @@ use tokio::time::{sleep, timeout};
 use crate::config::{Config, url_texts};
 use crate::data_dir::force_new_cluster::PLACEHOLDER_PEER_URL;
 use crate::data_dir::{Moved, notes};
-use crate::peers::{ClusterClient, has_old_urls, listed_urls, parking_url};
+pub use crate::peers::addresses::{has_old_urls, listed_urls};
+use crate::peers::{ClusterClient, parking_url};
 use crate::tasks;
 
 /// Rounds with a quorum after which a follower records its own URLs. The leader may lack the flag, or have a wrong list.
@@ -172,7 +173,8 @@ fn warn_about_unlisted(cluster: &ClusterClient, listed: &PeerUrlsByName) {
 }
 
 /// Returns the updates that are still needed: the `listed` URLs of each member whose stored URLs differ from them.
-fn outdated(listed: &PeerUrlsByName, members: &[Member]) -> Vec<Update> {
+#[must_use]
+pub fn outdated(listed: &PeerUrlsByName, members: &[Member]) -> Vec<Update> {
     let update = |member: &Member| {
         let urls = listed_urls(listed, members, member)?;
         let is_recorded = urls.len() == member.peer_ur_ls.len()
@@ -184,7 +186,8 @@ fn outdated(listed: &PeerUrlsByName, members: &[Member]) -> Vec<Update> {
 
 /// Returns the updates that the cluster accepts now. It rejects a URL that another member has, so if members have
 /// swapped their addresses, one of them first gets a placeholder URL.
-fn next_updates(mut outdated: Vec<Update>, members: &[Member]) -> Vec<Update> {
+#[must_use]
+pub fn next_updates(mut outdated: Vec<Update>, members: &[Member]) -> Vec<Update> {
     // Returns another member that still has one of the update's URLs.
     let blocker_of = |(id, urls): &Update| {
         let has_one = |member: &&Member| member.peer_ur_ls.iter().any(|url| urls.contains(url));

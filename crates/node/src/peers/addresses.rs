@@ -140,7 +140,8 @@ impl PeerAddresses {
 }
 
 /// Returns true if a member has not got new URLs in this move yet.
-pub(crate) fn has_old_urls(moved: &Moved, member: &Member) -> bool {
+#[must_use]
+pub fn has_old_urls(moved: &Moved, member: &Member) -> bool {
     let has_only = |old: &Vec<String>| member.peer_ur_ls.iter().all(|url| old.contains(url));
     moved.old.get(&member.id).is_some_and(has_only)
         || member.peer_ur_ls == [parking_url(MemberId(member.id))]
@@ -153,7 +154,8 @@ pub(crate) fn parking_url(id: MemberId) -> String {
 
 /// Returns the URLs that are listed under the name of one of the `members`. A name that two members have identifies neither. A
 /// member that has not published its name yet is listed only if its URLs are.
-pub(crate) fn listed_urls(
+#[must_use]
+pub fn listed_urls(
     listed: &PeerUrlsByName,
     members: &[Member],
     member: &Member,

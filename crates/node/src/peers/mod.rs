@@ -22,7 +22,7 @@
 //!
 //! Quorate members exchange their release and capabilities once per connection (`capabilities.rs`). Like all extensions to etcd's protocol,
 //! this uses `/quorate/` paths, never the Raft log.
-mod addresses;
+pub(crate) mod addresses;
 mod backup_report;
 pub(crate) mod capabilities;
 mod client;
@@ -48,7 +48,7 @@ use quorate_proto::raftpb::{Message, MessageType};
 use crate::storage::snapshot::SnapshotEncoder;
 
 pub use addresses::PeerAddresses;
-pub(crate) use addresses::{has_old_urls, listed_urls, parking_url};
+pub(crate) use addresses::parking_url;
 pub(crate) use backup_report::{BACKUP_TOPIC, OwnReport};
 pub use capabilities::Capabilities;
 pub(crate) use capabilities::PeerCapabilities;

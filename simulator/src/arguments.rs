@@ -1,12 +1,13 @@
 //! Command line of the simulator.
-use quorate_simulator::coverage;
 use quorate_simulator::plan::{FaultKind, ShrinkOptions};
+use quorate_simulator::{PAIR_SEEDS, PAIR_SEEDS_FROM, coverage};
 
 pub(crate) const HELP: &str = "\
 simulator [--seeds N] [--jobs J]               many seeds, of both kinds of clients in turn; stops at the first that fails
 simulator --first S [--seeds N] [--jobs J]     seeds from S on
 simulator --minutes M [--jobs J]               random seeds for so long
 simulator --seed N                             one seed with its whole trace
+simulator pairs [--jobs J]                     each pair of actions on a cluster, such as a lost directory and a move
 simulator shrink --seed N                      the smallest run that fails in the same way
 simulator canary                               lies that the checks must see through
   --without KIND[,KIND]    kinds of faults left out
@@ -55,6 +56,10 @@ pub(crate) fn parse(args: &[String]) -> Result<Arguments, String> {
         };
         match arg.as_str() {
             "shrink" => arguments.shrink = true,
+            "pairs" => {
+                arguments.first = Some(PAIR_SEEDS_FROM);
+                arguments.seeds = Some(PAIR_SEEDS);
+            }
             "canary" => arguments.canary = true,
             "--quiet" => arguments.quiet = true,
             "--all" => arguments.all = true,

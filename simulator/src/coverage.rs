@@ -108,6 +108,7 @@ pub const RARE_NAMES: &[&str] = &[
     "repair of a new log was refused", "repair after a failed read found no room",
     "member rejoined after a state did not fit its log",
     "member without writes saw a source of another history",
+    "member resumed with its directory", "member gave up its lost files", "member recorded a new peer URL",
     "member was replaced on its own advice", "own files were tried again",
     "no timeline was the newest", "twin of a segment had no marks",
     "segment led around the newest base", "path with a position joined one without",

@@ -39,6 +39,7 @@ pub use archive::ARCHIVE_SEEDS_FROM;
 pub use canary::{Canary, run_canary_seed};
 pub use clock::Clock;
 pub use mistakes::MISTAKE_SEEDS_FROM;
+pub use mistakes::sequences::{PAIR_SEEDS, PAIR_SEEDS_FROM};
 pub use node::Machine;
 pub use random::Random;
 pub use run::{MIXED_SEEDS_FROM, Report, RunResult, V2_SEEDS_FROM, run, run_seed};

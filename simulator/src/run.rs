@@ -9,6 +9,7 @@ use crate::check::{
 };
 use crate::client::{MixedWorkload, PutWorkload, V2Workload, Workload};
 use crate::coverage::Coverage;
+use crate::mistakes::sequences::{PAIR_SEEDS, PAIR_SEEDS_FROM};
 use crate::node::Machine;
 use crate::plan::{Focus, HEALING_SEEDS_FROM, Plan, ShrinkOptions};
 use crate::{Trace, World};
@@ -95,6 +96,10 @@ pub fn run_seed(seed: u64, options: &ShrinkOptions, trace: Trace) -> Report {
         return crate::shadow::run_seed(seed, trace);
     }
     let focus = Focus::of_seed(seed);
+    let is_pair = (PAIR_SEEDS_FROM..PAIR_SEEDS_FROM + PAIR_SEEDS).contains(&seed);
+    if is_pair || focus == Some(Focus::Sequences) {
+        return crate::mistakes::sequences::run_seed(seed, trace);
+    }
     if seed >= crate::MISTAKE_SEEDS_FROM && !focus.is_some_and(Focus::has_plan) {
         return crate::mistakes::run_seed(seed, trace);
     }

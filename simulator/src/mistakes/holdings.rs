@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use memchr::memmem;
 use quorate_disk::SimDisk;
+use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_wal::Wal;
 
+use super::host::Host;
 use super::{CheckResult, Run};
 use crate::check::Violation;
 use crate::node::{DATA_DIR, Machine};
@@ -34,7 +36,7 @@ pub(super) fn value_of(write: u64) -> String {
     format!("{MARK}{write:08}>")
 }
 
-fn writes_in(bytes: &[u8]) -> impl Iterator<Item = u64> {
+pub(super) fn writes_in(bytes: &[u8]) -> impl Iterator<Item = u64> {
     memmem::find_iter(bytes, MARK).filter_map(|at| {
         let digits = bytes[at + MARK.len()..].get(..8)?;
         str::from_utf8(digits).ok()?.parse().ok()
@@ -56,8 +58,7 @@ fn writes_in_file(disk: &SimDisk, path: &Path) -> Vec<u64> {
 }
 
 /// Returns the writes in a log. If it does not open, these are all that its segments show.
-fn writes_in_log(machine: &Machine, dir: &Path, entries: Entries) -> Vec<u64> {
-    let disk = &machine.disk;
+fn writes_in_log(machine: &Machine, disk: &SimDisk, dir: &Path, entries: Entries) -> Vec<u64> {
     let copy = SimDisk::new(0);
     let mut segments = paths_in(disk, dir);
     segments.retain(|path| is_named(path, ".wal"));
@@ -75,9 +76,19 @@ fn writes_in_log(machine: &Machine, dir: &Path, entries: Entries) -> Vec<u64> {
     counted.flat_map(|entry| writes_in(&entry.data)).collect()
 }
 
-/// Returns the writes in all databases and logs of a machine, also in replaced and damaged ones.
-fn holdings(machine: &Machine, entries: Entries) -> Holdings {
-    let disk = &machine.disk;
+/// Returns the writes in the open or the current directory of a host, and in its hidden one.
+fn holdings(host: &Host, entries: Entries) -> Holdings {
+    let mut holdings = holdings_on(&host.machine, &host.machine.disk, entries);
+    if let Some(disk) = &host.hidden {
+        let hidden = holdings_on(&host.machine, disk, entries);
+        holdings.all.extend(hidden.all);
+        holdings.kept.extend(hidden.kept);
+    }
+    holdings
+}
+
+/// Returns the writes in all databases and logs on a disk of a machine, also in replaced and damaged ones.
+fn holdings_on(machine: &Machine, disk: &SimDisk, entries: Entries) -> Holdings {
     let mut files = paths_in(disk, &Path::new(DATA_DIR).join("member"));
     files.extend(paths_in(disk, &Machine::snap_dir()));
     files.retain(|path| is_named(path, "quorate.db") || is_named(path, "state.db"));
@@ -87,7 +98,7 @@ fn holdings(machine: &Machine, entries: Entries) -> Holdings {
     let in_files = files.iter().map(|path| (path, writes_in_file(disk, path)));
     let in_logs = logs
         .iter()
-        .map(|dir| (dir, writes_in_log(machine, dir, entries)));
+        .map(|dir| (dir, writes_in_log(machine, disk, dir, entries)));
     let mut holdings = Holdings::default();
     for (place, writes) in in_files.chain(in_logs) {
         // A received state is a copy of another member's, and any start may remove it.
@@ -99,10 +110,29 @@ fn holdings(machine: &Machine, entries: Entries) -> Holdings {
     holdings
 }
 
+impl Host {
+    /// Returns the writes that its member serves.
+    pub(super) fn served_writes(&self) -> BTreeSet<u64> {
+        let all = RangeRequest {
+            key: "\0".into(),
+            range_end: "\0".into(),
+            ..RangeRequest::default()
+        };
+        let range = self.member().map(|m| m.stores().kv.reader().range(&all));
+        let pairs = range.into_iter().flatten().flat_map(|range| range.kvs);
+        pairs.filter_map(|pair| writes_in(&pair).next()).collect()
+    }
+}
+
 impl Run {
+    /// Returns the acknowledged writes that a person could get out of a host.
+    pub(super) fn writes_on(&self, number: u64) -> BTreeSet<u64> {
+        self.held_by(number, Entries::All).all
+    }
+
     /// Returns the acknowledged writes on a host, before it replaces files.
     pub(super) fn held_by(&self, number: u64, entries: Entries) -> Holdings {
-        let Holdings { all, kept } = holdings(&self.hosts[&number].machine, entries);
+        let Holdings { all, kept } = holdings(&self.hosts[&number], entries);
         Holdings {
             all: &all & &self.acknowledged,
             kept: &kept & &self.acknowledged,
@@ -112,14 +142,16 @@ impl Run {
     /// Checks that the writes which a host `held` before an action are still on some host. Those that it has removed or marked for
     /// removal must all be on one that runs.
     pub(super) fn check_kept(&self, number: u64, held: &Holdings, action: &str) -> CheckResult {
-        let own = holdings(&self.hosts[&number].machine, Entries::All);
+        let own = holdings(&self.hosts[&number], Entries::All);
         let mut gone = &held.all - &own.all;
         let mut given_up = &held.kept - &own.kept;
-        for host in self.hosts.values().filter(|host| host.address != number) {
+        let is_copy = self.hosts[&number].is_copy;
+        let is_peer = |host: &&Host| host.address != number && host.is_copy == is_copy;
+        for host in self.hosts.values().filter(is_peer) {
             if gone.is_empty() && given_up.is_empty() {
                 break;
             }
-            let other = holdings(&host.machine, Entries::All).all;
+            let other = holdings(host, Entries::All).all;
             gone = &gone - &other;
             if host.member().is_some() && given_up.is_subset(&other) {
                 given_up.clear();

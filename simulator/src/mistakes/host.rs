@@ -4,12 +4,16 @@ use std::path::Path;
 
 use quorate_config::{InitialClusterConfig, Url};
 use quorate_core::{LineageSummary, Member, backend_path};
-use quorate_disk::{Disk as _, OpenMode};
+use quorate_disk::{Disk as _, OpenMode, SimDisk};
 use quorate_node::bootstrap::Start;
-use quorate_node::start::{Decision, FirstState, Flags, Initial, Inquiry, StartMachine};
+use quorate_node::start::{
+    Decision, FirstState, Flags, Initial, Inquiry, LastFailure, StartMachine,
+};
 use quorate_proto::MemberId;
 use quorate_wal::Identity;
 
+use super::directories::Loss;
+use super::moves::Moving;
 use crate::node::{DATA_DIR, Machine, peer_url};
 use crate::plan::Limits;
 
@@ -17,6 +21,9 @@ use crate::plan::Limits;
 pub(super) const TOKEN: &str = "production";
 /// Number in the name of a member of another cluster.
 pub(super) const STRANGER: u64 = 9;
+
+/// Number of addresses in a site.
+pub(super) const SITE_SIZE: u64 = 10;
 
 pub(super) struct Host {
     /// Its number is that in the member's name.
@@ -43,6 +50,17 @@ pub(super) struct Host {
     pub(super) sources: Vec<Vec<String>>,
     /// True if its process has refused the state of a source, which did not fit its log.
     pub(super) has_refused_state: bool,
+    /// Time from which it has connections to its peers.
+    pub(super) connected_ms: u64,
+    /// True if it belongs to a copy of the cluster.
+    pub(super) is_copy: bool,
+    /// Fate of the directory that its member has open, if the path no longer leads there.
+    pub(super) loss: Option<Loss>,
+    /// A directory that has left its path, and that no process has open.
+    pub(super) hidden: Option<SimDisk>,
+    /// The failure that ends its member once the directory is back.
+    pub(super) postponed_exit: Option<(LastFailure, String)>,
+    pub(super) moving: Option<Moving>,
 }
 
 /// The flags of the next process.
@@ -55,6 +73,8 @@ pub(super) struct Settings {
     pub(super) forces: bool,
     pub(super) joins: bool,
     pub(super) shadows: bool,
+    /// `--update-peer-urls`.
+    pub(super) moves: bool,
     pub(super) first_state: FirstState,
     pub(super) survivor: Option<String>,
     pub(super) set_aside: Option<u64>,
@@ -70,11 +90,31 @@ pub(super) enum Process {
     Running,
 }
 
+/// Returns the number of the member that belongs at an address.
+pub(super) fn number_of(address: u64) -> u64 {
+    address % SITE_SIZE
+}
+
+/// Returns the name of the member that belongs at an address.
+pub(super) fn name_of(address: u64) -> String {
+    format!("m{}", number_of(address))
+}
+
+impl Settings {
+    /// Sets `--update-peer-urls` with a list, and removes the flags that it excludes.
+    pub(super) fn take_flag(&mut self, list: &[u64]) {
+        self.initial = list.to_vec();
+        self.moves = true;
+        self.forces = false;
+        self.survivor = None;
+    }
+}
+
 impl Host {
     pub(super) fn new(address: u64, count: u64, limits: Limits, seed: u64) -> Self {
         let any = Start::new_cluster([("m", vec![peer_url(address)])], TOKEN, "m");
         Self {
-            machine: Machine::new(address, any, limits, seed, 0),
+            machine: Machine::new(number_of(address), any, limits, seed, 0),
             address,
             settings: Settings {
                 initial: (1..=count).collect(),
@@ -91,6 +131,20 @@ impl Host {
             lists_asked_ms: BTreeMap::new(),
             sources: Vec::new(),
             has_refused_state: false,
+            connected_ms: 0,
+            is_copy: false,
+            loss: None,
+            hidden: None,
+            postponed_exit: None,
+            moving: None,
+        }
+    }
+
+    /// Returns an empty host with the same settings at another address.
+    pub(super) fn twin_at(&self, address: u64) -> Self {
+        Self {
+            settings: self.settings.clone(),
+            ..Self::new(address, 0, self.machine.limits.clone(), address)
         }
     }
 
@@ -106,14 +160,11 @@ impl Host {
             true => (vec![self.address], "staging"),
             false => (settings.initial.clone(), TOKEN),
         };
-        let name_of = |n: u64| {
-            if n == self.address {
-                name.clone()
-            } else {
-                format!("m{n}")
-            }
+        let name_at = |n: u64| match n == self.address {
+            true => name.clone(),
+            false => name_of(n),
         };
-        let named = Vec::from_iter(initial.iter().map(|n| (name_of(*n), vec![peer_url(*n)])));
+        let named = Vec::from_iter(initial.iter().map(|n| (name_at(*n), vec![peer_url(*n)])));
         let members = named.iter().map(|(name, urls)| (&name[..], urls.clone()));
         let is_sent = settings.survivor.is_some() || settings.set_aside.is_some();
         Flags {
@@ -137,6 +188,7 @@ impl Host {
             shadows: settings.shadows,
             founding: (!settings.joins).then(|| Start::new_cluster(members, token, &name)),
             named: named.iter().map(|(_, urls)| urls.clone()).collect(),
+            new_peer_urls: settings.moves.then(|| named.iter().cloned().collect()),
             token: token.to_owned(),
             forces: settings.forces,
             survivor: settings.survivor.clone(),
@@ -178,6 +230,8 @@ impl Host {
     pub(super) fn end(&mut self, lost_power: Option<u64>, until_ms: u64) {
         self.machine.end_process(lost_power);
         self.machine.disk.set_capacity(None);
+        self.close_directory();
+        self.moving = None;
         self.process = Process::Down { until_ms };
         self.shown = None;
         self.has_refused_state = false;

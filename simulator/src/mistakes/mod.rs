@@ -11,12 +11,16 @@
 //! | a loss is remembered | a member that has found out that it has lost data does not restart under its id |
 //! | there is a way out | in the end, `--survivor`, the printed advice, and new volumes for members that stay apart give one cluster of all members |
 //! | all work ends | after that, without requests, no member has a request, an entry or a job pending |
+mod advice;
 mod crash_points;
+mod directories;
 mod holdings;
 mod host;
 mod local_steps;
+mod moves;
 mod operator;
 mod running;
+pub(crate) mod sequences;
 mod starts;
 mod voter;
 
@@ -58,6 +62,10 @@ struct Run {
     restores: u64,
     /// True if the operator makes only the mistakes of [`Focus::DamagedForks`].
     has_focus: bool,
+    /// True if a script sets flags that the drawn mistakes never do.
+    is_scripted: bool,
+    /// True if a member that has started is sometimes reached by clients before it is by its peers.
+    has_slow_dials: bool,
     mistakes: u64,
     /// Numbers of the acknowledged writes.
     acknowledged: BTreeSet<u64>,
@@ -77,17 +85,7 @@ pub(crate) fn run_seed(seed: u64, trace: Trace) -> Report {
         .err_for_a_while()
         .and_then(|()| run.find_way_out())
         .and_then(|()| run.stay_quiet());
-    Report {
-        seed,
-        ended: ended.map_or_else(RunResult::Violated, |()| RunResult::Clean),
-        digest: run.digest,
-        events: run.now_ms / STEP_MS,
-        simulated_ms: run.now_ms,
-        committed: run.acknowledged.len() as u64,
-        faults: run.mistakes,
-        lines: run.trace.lines(),
-        coverage: run.coverage,
-    }
+    run.report(seed, ended)
 }
 
 impl Run {
@@ -124,6 +122,8 @@ impl Run {
             may_mix: false,
             restores: 0,
             has_focus: Focus::of_seed(seed).is_some(),
+            is_scripted: false,
+            has_slow_dials: false,
             mistakes: 0,
             acknowledged: BTreeSet::new(),
             next_token: 1,
@@ -133,6 +133,24 @@ impl Run {
             trace,
             digest: seed,
         }
+    }
+
+    fn report(self, seed: u64, ended: CheckResult) -> Report {
+        Report {
+            seed,
+            ended: ended.map_or_else(RunResult::Violated, |()| RunResult::Clean),
+            digest: self.digest,
+            events: self.now_ms / STEP_MS,
+            simulated_ms: self.now_ms,
+            committed: self.acknowledged.len() as u64,
+            faults: self.mistakes,
+            lines: self.trace.lines(),
+            coverage: self.coverage,
+        }
+    }
+
+    fn wait(&mut self, steps: u64) -> CheckResult {
+        (0..steps).try_for_each(|_| self.step())
     }
 
     /// Lets each process do the work of one tick.
@@ -170,12 +188,29 @@ impl Run {
         self.hosts.keys().copied().collect()
     }
 
+    /// Returns the addresses of the original cluster or of its copy, in the order of the members' names.
+    fn side_of(&self, is_copy: bool) -> Vec<u64> {
+        let mut side = self.numbers();
+        side.retain(|number| self.hosts[number].is_copy == is_copy);
+        side.sort_by_key(|number| self.hosts[number].machine.number);
+        side
+    }
+
+    /// Takes the hosts of the cluster's copy out of the world.
+    fn take_copies(&mut self) -> BTreeMap<u64, Host> {
+        self.hosts.extract_if(.., |_, host| host.is_copy).collect()
+    }
+
     fn host(&mut self, number: u64) -> &mut Host {
         self.hosts.get_mut(&number).expect("hosts stay")
     }
 
     fn reaches(&self, from: u64, to: u64) -> bool {
-        let is_connected = |host| self.hosts.contains_key(&host) && !self.isolated.contains(&host);
+        let is_connected = |number| {
+            let host = self.hosts.get(&number);
+            host.is_some_and(|host| host.connected_ms <= self.now_ms)
+                && !self.isolated.contains(&number)
+        };
         from != to && is_connected(from) && is_connected(to)
     }
 
@@ -205,12 +240,6 @@ mod tests {
     use super::operator::damage_database;
     use super::*;
 
-    impl Run {
-        fn wait(&mut self, steps: u64) {
-            (0..steps).try_for_each(|_| self.step()).unwrap();
-        }
-    }
-
     /// Without lineage summaries, only the state of a source shows that it has another history. Asking for it again cannot help.
     #[test]
     fn member_whose_log_fits_no_state_of_the_cluster_rejoins() {
@@ -222,22 +251,22 @@ mod tests {
             host.room_percent = None;
             host.machine.limits.snapshot_count = 6;
         }
-        run.wait(30);
+        run.wait(30).unwrap();
         for _ in 0..40 {
             assert_eq!(run.write(1), Ok(true));
-            run.wait(2);
+            run.wait(2).unwrap();
         }
         let lose_volume = |host: &mut Host| {
             host.end(None, 0);
             std::mem::replace(&mut host.machine.disk, SimDisk::new(host.address))
         };
         let mut volumes = Vec::from_iter(run.hosts.values_mut().map(lose_volume));
-        run.wait(50);
+        run.wait(50).unwrap();
         assert_eq!(run.write(1), Ok(true));
         damage_database(&volumes[0]);
         run.host(1).end(None, 0);
         run.host(1).machine.disk = volumes.swap_remove(0);
-        run.wait(300);
+        run.wait(300).unwrap();
         let rejoins = "member rejoined after a state did not fit its log";
         assert_eq!(run.coverage.count(rejoins), 1);
         assert_eq!(run.write(1), Ok(true));

@@ -1,5 +1,5 @@
 //! The operator: faults, mistakes, and the advice that refusals print.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use quorate_disk::{CrashPolicy, Disk, SimDisk};
 use quorate_node::data_dir::{Content, REPLACED_FILE};
 use quorate_node::start::{Plan, Refusal};
 
-use super::host::{Host, Process, STRANGER, Settings, TOKEN};
+use super::host::{Host, Process, STRANGER, Settings, TOKEN, name_of, number_of};
 use super::{CheckResult, Run, STEP_MS};
 use crate::check::Violation;
 use crate::node::{DATA_DIR, Machine, machine_at, peer_url};
@@ -26,6 +26,8 @@ pub(super) struct Shelf {
     pub(super) backup: Option<Vec<u8>>,
     /// An earlier volume of each host, or a copy of it.
     volumes: BTreeMap<u64, SimDisk>,
+    /// The writes in the snapshots that were saved on advice, and in the directories that were moved aside.
+    pub(super) writes: BTreeSet<u64>,
 }
 
 /// Event that raft must survive.
@@ -246,7 +248,7 @@ impl Run {
         volume.set_capacity(None);
         let old = std::mem::replace(&mut host.machine.disk, volume);
         let was_stranger = host.is_stranger();
-        host.machine.number = number;
+        host.machine.number = number_of(number);
         host.lost_id = None;
         host.refusal = None;
         if !was_stranger {
@@ -255,19 +257,19 @@ impl Run {
     }
 
     /// Returns a new volume on which the backup is restored for a host.
-    fn restored(&mut self, number: u64) -> Option<SimDisk> {
+    pub(super) fn restored(&mut self, number: u64) -> Option<SimDisk> {
         let disk = SimDisk::new(self.random.number());
         disk.poke(Path::new(BACKUP), self.shelf.backup.clone()?)
             .ok()?;
         let member = |number: &u64| InitialMember {
-            name: format!("m{number}"),
+            name: name_of(*number),
             peer_urls: vec![peer_url(*number)],
         };
         let restore = RestoreConfig {
             backup: PathBuf::from(BACKUP),
             data_dir: PathBuf::from(DATA_DIR),
-            name: format!("m{number}"),
-            members: self.hosts.keys().map(member).collect(),
+            name: name_of(number),
+            members: self.side_of(false).iter().map(member).collect(),
             token: TOKEN.to_owned(),
             log: self.hosts[&number].machine.limits.wal_options(),
             ..RestoreConfig::default()
@@ -330,7 +332,8 @@ impl Run {
         self.note(&format!("the operator names m{survivor}"));
         for host in self.hosts.values_mut() {
             host.end(None, 0);
-            host.settings.survivor = Some(format!("m{survivor}:{}", self.now_ms));
+            host.settings.survivor = Some(format!("{}:{}", name_of(survivor), self.now_ms));
+            host.settings.moves = false;
         }
     }
 
@@ -363,10 +366,11 @@ impl Run {
                     self.follow_advice(number);
                 }
             }
-            let leader = self.leader_of(1);
+            let first = self.numbers()[0];
+            let leader = self.leader_of(first);
             let follows =
                 |host: &Host| host.machine.is_voter() && self.leader_of(host.address) == leader;
-            if leader.is_some() && self.hosts.values().all(follows) && self.write(1)? {
+            if leader.is_some() && self.hosts.values().all(follows) && self.write(first)? {
                 return Ok(());
             }
         }
@@ -446,7 +450,7 @@ impl Run {
 }
 
 impl Host {
-    fn has_log_and_database(&self) -> bool {
+    pub(super) fn has_log_and_database(&self) -> bool {
         let copy = self
             .machine
             .data_dir(self.machine.disk.crash(&CrashPolicy::KeepAll));

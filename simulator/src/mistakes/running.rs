@@ -23,41 +23,53 @@ const LIST_RETRY_MS: u64 = 2_000;
 const ROUNDS_MAX: usize = 40;
 
 impl Run {
-    /// Returns the host that a member reaches under the id of a peer, if a member of its cluster runs there.
+    /// Returns true if the member `id` of the cluster of the host `number` runs at `to`, and is reached there.
+    fn is_peer_at(&self, number: u64, id: MemberId, to: u64) -> bool {
+        let cluster_id = self.hosts[&number].machine.cluster_id;
+        self.reaches(number, to) && {
+            let other = &self.hosts[&to].machine;
+            other.running.is_some() && (other.cluster_id, other.member_id) == (cluster_id, id)
+        }
+    }
+
+    /// Returns the host that a member reaches at the address that it has for a peer.
     fn peer(&self, number: u64, id: MemberId) -> Option<u64> {
-        let own = &self.hosts[&number].machine;
-        let to = own.running.as_ref()?.machine_of(id)?;
-        let other = &self
-            .hosts
-            .get(&to)
-            .filter(|_| self.reaches(number, to))?
-            .machine;
-        (other.running.is_some() && (other.cluster_id, other.member_id) == (own.cluster_id, id))
-            .then_some(to)
+        let running = self.hosts[&number].machine.running.as_ref()?;
+        running
+            .machine_of(id)
+            .filter(|to| self.is_peer_at(number, id, *to))
+    }
+
+    /// Returns the host that gets a member's messages for a peer: at its address, or on a stream that the peer has opened.
+    fn recipient(&self, number: u64, id: MemberId) -> Option<u64> {
+        let own = self.hosts[&number].machine.member_id;
+        let has_stream = |to: &u64| {
+            let running = self.hosts[to].machine.running.iter();
+            let mut dialed = running.flat_map(RunningMember::dialed_peers);
+            self.is_peer_at(number, id, *to) && dialed.any(|peer| peer == (own, number))
+        };
+        let caller = || self.hosts.keys().copied().find(has_stream);
+        self.peer(number, id).or_else(caller)
     }
 
     pub(super) fn tick(&mut self, number: u64) -> CheckResult {
+        self.check_paths(number)?;
+        self.host(number).redial();
         let machine = &self.hosts[&number].machine;
-        let own = machine.member_id;
         let now_ms = self.now_ms;
-        let dialed = machine.running.iter().flat_map(RunningMember::dialed_peers);
-        let peers = Vec::from_iter(dialed.filter_map(|(id, _)| Some((id, self.peer(number, id)?))));
-        let rejects = |(_, to): (MemberId, u64)| {
-            let status = self
-                .hosts
-                .get(&to)
-                .and_then(|host| host.member())
-                .map(Member::status);
-            self.reaches(number, to)
-                && status.is_some_and(|s| s.cluster_id() == machine.cluster_id && s.is_removed(own))
-        };
-        if machine
-            .running
+        let dialed = Vec::from_iter(machine.running.iter().flat_map(RunningMember::dialed_peers));
+        for &(_, to) in &dialed {
+            self.check_stream(number, to)?;
+        }
+        let reached = dialed
             .iter()
-            .flat_map(RunningMember::dialed_peers)
-            .any(rejects)
-        {
-            return self.handle_removal(number);
+            .filter(|(id, to)| self.is_peer_at(number, *id, *to));
+        let peers = Vec::from_iter(reached.copied());
+        if dialed.iter().any(|(_, to)| self.rejects(*to, number)) {
+            self.handle_removal(number, false)?;
+        }
+        if self.hosts[&number].member().is_none() {
+            return Ok(());
         }
         for (_, to) in &peers {
             self.request_list(*to, number)?;
@@ -75,7 +87,22 @@ impl Run {
             member.handle_tick(now_ms);
         }
         self.store_notes(number);
+        self.record_urls(number)?;
         self.promote_when_caught_up(number)
+    }
+
+    /// Returns true if the member at `number` tells a caller that it was removed.
+    fn rejects(&self, number: u64, caller: u64) -> bool {
+        let machine = &self.hosts[&caller].machine;
+        let status = self
+            .hosts
+            .get(&number)
+            .and_then(|host| host.member())
+            .map(Member::status);
+        self.reaches(caller, number)
+            && status.is_some_and(|s| {
+                s.cluster_id() == machine.cluster_id && s.is_removed(machine.member_id)
+            })
     }
 
     fn store_notes(&mut self, number: u64) {
@@ -258,10 +285,11 @@ impl Run {
                 .into_iter()
                 .for_each(|change| running.change_peer(change));
         }
+        self.host(number).redial();
         let is_removed = actions.removed;
         match self.use_disk(number, actions)? {
             Err(why) => self.handle_failure(number, why)?,
-            Ok(()) if is_removed => self.handle_removal(number)?,
+            Ok(()) if is_removed => self.handle_removal(number, true)?,
             Ok(()) => {}
         }
         Ok(is_busy)
@@ -290,7 +318,7 @@ impl Run {
     fn send(&mut self, number: u64, mut message: Message, image: Option<SnapshotSource>) {
         let id = MemberId(message.to());
         let own = self.hosts[&number].machine.member_id;
-        let to = self.peer(number, id);
+        let to = self.recipient(number, id);
         let is_snapshot = image.is_some();
         let step_rows = self.hosts[&number].machine.limits.export_rows;
         let image = image.and_then(|source| make_image(source, false, step_rows).ok());
@@ -347,30 +375,24 @@ impl Run {
         let failure = kind.map_or(Failure::Read(why.clone()), |kind| {
             Failure::Member(kind, why.clone())
         });
-        self.fail(number, LastFailure::of_failure(&failure, false, true), &why)
+        let last = LastFailure::of_failure(&failure, false, true);
+        let may_wait = kind != Some(FailureKind::LostFiles);
+        self.exit(number, last, &why, may_wait)
     }
 
-    fn handle_removal(&mut self, number: u64) -> CheckResult {
-        let has_served = self.hosts[&number]
-            .machine
-            .running
-            .as_ref()
-            .is_some_and(|r| r.is_ready);
-        self.fail(
-            number,
-            if has_served {
-                LastFailure::Dismissed
-            } else {
-                LastFailure::Removed
-            },
-            "it was removed",
-        )
+    fn handle_removal(&mut self, number: u64, is_applied: bool) -> CheckResult {
+        let running = self.hosts[&number].machine.running.as_ref();
+        let last = match running.is_some_and(|running| running.is_ready) {
+            true => LastFailure::Dismissed,
+            false => LastFailure::Removed,
+        };
+        self.exit(number, last, "it was removed", !is_applied)
     }
 
     /// Returns the host of the leader that a member follows, which may be its own.
     pub(super) fn leader_of(&self, number: u64) -> Option<u64> {
         let member = self.hosts[&number].member()?;
-        let leader = self.peer(number, member.status().leader());
+        let leader = self.recipient(number, member.status().leader());
         let leads = |to: &u64| {
             let leader = self.hosts[to].member();
             leader.is_some_and(|l| l.leads() && l.status().term() == member.status().term())
@@ -416,7 +438,7 @@ impl Run {
             let [own, its] = [number, leader]
                 .map(|n| self.hosts[&n].member().map(|m| m.history_summary().history));
             let why = format!("its state differs; it has {own:?}, and m{leader} has {its:?}");
-            self.fail(number, LastFailure::Divergence, &why)?;
+            self.exit(number, LastFailure::Divergence, &why, true)?;
         }
         Ok(())
     }

@@ -25,6 +25,8 @@ use crate::node::{DATA_DIR, RunningMember, WALL_CLOCK_START_MS, machine_at, peer
 const RESTART_MS: u64 = 2_000;
 /// Time between two rounds of a start that waits, in milliseconds.
 const PAUSE_MS: u64 = 300;
+/// Time for which the peers of a member that has started may still pause between two dials, in milliseconds.
+const SLOW_DIAL_MS: u64 = 1_200;
 /// Number of plans without a pause after which a start counts as endless.
 const PLANS_MAX: usize = 30;
 /// Number of disk operations of a plan within which a host may lose power.
@@ -112,6 +114,10 @@ impl Run {
                 }
                 Step::Open(start) => return self.open(number, decision, start).map(|()| true),
                 Step::Exit | Step::Refuse(_) => {
+                    // Only `--update-peer-urls` refuses a plan that would use the member's data.
+                    if let (Step::Refuse(error), Plan::Ask | Plan::Restart) = (&step, plan) {
+                        self.check_refused_move(number, &error.to_string())?;
+                    }
                     self.coverage.hit("start was refused");
                     let until_ms = self.now_ms + RESTART_MS;
                     self.host(number).end(None, until_ms);
@@ -127,12 +133,11 @@ impl Run {
         self.crash_points.note_plan(plan);
         match plan {
             Plan::Ask | Plan::Wait | Plan::Bootstrap | Plan::Restart | Plan::Rejoin(_) => Ok(()),
-            _ if SCRIPTED_PLANS.contains(&plan) && !self.crash_points.is_enabled => {
-                Err(Violation::new(
-                    "plans follow from flags",
-                    format!("m{number} plans {plan:?}"),
-                ))
-            }
+            _ if SCRIPTED_PLANS.contains(&plan) && !self.is_scripted => Err(Violation::new(
+                "plans follow from flags",
+                format!("m{number} plans {plan:?}"),
+            )),
+            Plan::Join => Ok(()),
             _ => self.expect_mistake(number, decision.reason),
         }
     }
@@ -393,11 +398,15 @@ impl Run {
             return self.fail(number, LastFailure::Fatal, &why);
         }
         host.state.handle_run();
+        host.begin_move();
         host.lists_asked_ms.clear();
         host.process = Process::Running;
         host.shown = None;
         host.refusal = None;
         host.sources = facts.sources;
+        if self.has_slow_dials && self.random.one_in(3) {
+            self.host(number).connected_ms = now_ms + SLOW_DIAL_MS;
+        }
         self.check_opened(number, plan)
     }
 

@@ -100,7 +100,9 @@ impl Run {
     pub(super) fn listed_start(&self, number: u64) -> Option<Start> {
         self.hosts
             .iter()
-            .filter(|(to, _)| self.reaches(number, **to))
+            .filter(|(to, host)| {
+                self.reaches(number, **to) && host.is_copy == self.hosts[&number].is_copy
+            })
             .find_map(|(to, host)| {
                 let members = host.member()?.status().members();
                 let own = members

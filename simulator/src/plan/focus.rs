@@ -40,11 +40,13 @@ pub enum Focus {
     Repairs,
     /// Files that are replaced while calls fail after a part of their effect, also on shares.
     Replacements,
+    /// Lost directories, copies and moves, in the world of the operator's mistakes.
+    Sequences,
 }
 
 impl Focus {
     /// All kinds, in the order of their seeds.
-    const ALL: [Self; 14] = [
+    const ALL: [Self; 15] = [
         Self::TornLog,
         Self::Snapshots,
         Self::Checkpoints,
@@ -59,6 +61,7 @@ impl Focus {
         Self::Digests,
         Self::Repairs,
         Self::Replacements,
+        Self::Sequences,
     ];
 
     /// Returns the focus of a seed, if it has one.
@@ -75,7 +78,7 @@ impl Focus {
 
     /// Returns true if its seeds run a [`Plan`], and not the world of the operator's mistakes.
     pub fn has_plan(self) -> bool {
-        self != Self::DamagedForks
+        !matches!(self, Self::DamagedForks | Self::Sequences)
     }
 
     /// Returns the kinds of faults with their rates. A plan has about three of four.
@@ -94,7 +97,7 @@ impl Focus {
             Self::Digests => &[(K::Diverge, 1_000), (K::Transfer, 2_000)],
             Self::Repairs => &[(K::Diverge, 300), (K::LateCommit, 2)],
             Self::Replacements => &[(K::Replacement, 700), (K::NameFailure, 700), (K::Share, 1_500), (K::Cut, 1_000), (K::Torn, 1_500)],
-            Self::Permissions | Self::DamagedForks => &[],
+            Self::Permissions | Self::DamagedForks | Self::Sequences => &[],
         }
     }
 }
@@ -139,7 +142,7 @@ impl Plan {
             Focus::Changes => self.clients = 6,
             Focus::Pauses => (self.length_ms, self.think_ms) = (12_000, 60),
             Focus::Repairs => (self.members, self.has_repairs) = (random.choose(&[3, 5, 5]), true),
-            Focus::Permissions | Focus::DamagedForks | Focus::Digests => {}
+            Focus::Permissions | Focus::DamagedForks | Focus::Digests | Focus::Sequences => {}
         }
     }
 }
@@ -150,7 +153,7 @@ mod tests {
 
     #[test]
     fn consecutive_numbers_give_each_focus() {
-        let foci = Vec::from_iter((84..98).map(|number| Focus::of_seed(Focus::seed(number))));
+        let foci = Vec::from_iter((90..105).map(|number| Focus::of_seed(Focus::seed(number))));
         assert_eq!(foci, Focus::ALL.map(Some));
         assert_eq!(Focus::of_seed(FOCUSED_SEEDS_FROM - 1), None);
     }

@@ -120,7 +120,8 @@ impl Swarm {
             | Focus::Digests
             | Focus::Repairs
             | Focus::Replacements
-            | Focus::DamagedForks => {
+            | Focus::DamagedForks
+            | Focus::Sequences => {
                 vec![(Put, 10), (Delete, 1), (Read, 1)]
             }
         };

@@ -93,6 +93,7 @@ fn play((name, script): &(&str, Script), crash: Option<(usize, u64)>) -> Run {
     let mut run = Run::new(0, Trace::Tail(Default::default(), 25));
     run.has_handshakes = true;
     run.is_upgraded = false;
+    run.is_scripted = true;
     run.crash_points.is_enabled = true;
     run.crash_points.crash = crash;
     run.hosts.retain(|number, _| *number <= 3);
@@ -104,7 +105,7 @@ fn play((name, script): &(&str, Script), crash: Option<(usize, u64)>) -> Run {
     }
     let mut steps = || {
         (0..10).try_for_each(|_| run.converge())?;
-        wait(&mut run, 60)?;
+        run.wait(60)?;
         let before = keys(&run, 1);
         run.take_backup(1);
         run.mistakes = 1;
@@ -112,7 +113,7 @@ fn play((name, script): &(&str, Script), crash: Option<(usize, u64)>) -> Run {
         // The operator may follow printed advice, but replaces no member.
         let begun_ms = run.now_ms;
         run.converge()?;
-        wait(&mut run, 3)?;
+        run.wait(3)?;
         CheckResult::Ok(
             run.now_ms < begun_ms + 30_000
                 && run
@@ -141,10 +142,6 @@ fn keys(run: &Run, number: u64) -> BTreeSet<Bytes> {
     BTreeSet::from_iter(reader.range(&all).unwrap().kvs)
 }
 
-fn wait(run: &mut Run, steps: u64) -> CheckResult {
-    (0..steps).try_for_each(|_| run.step())
-}
-
 fn stop(run: &mut Run, number: u64) -> &mut Host {
     let host = run.host(number);
     host.end(None, 0);
@@ -160,7 +157,7 @@ fn wipe(run: &mut Run, number: u64) -> &mut Host {
 fn give_up_repair(run: &mut Run) -> CheckResult {
     damage_database(&stop(run, 3).machine.disk);
     run.isolated.insert(3);
-    wait(run, 30)?;
+    run.wait(30)?;
     run.isolated.clear();
     Ok(())
 }
@@ -173,9 +170,9 @@ fn rejoin(run: &mut Run) -> CheckResult {
 fn replace(run: &mut Run, is_added: bool) -> CheckResult {
     let id = run.hosts[&3].machine.member_id;
     run.fail(3, LastFailure::Dismissed, "it is removed")?;
-    wait(run, 4)?;
+    run.wait(4)?;
     wipe(run, 3).process = Process::Down { until_ms: u64::MAX };
-    wait(run, 80)?;
+    run.wait(80)?;
     assert!(run.change(1, MemberChange::Remove { id })?.is_some());
     assert!(!is_added || run.add_learner(1, 3)?.is_some());
     let settings = &mut stop(run, 3).settings;
@@ -189,14 +186,14 @@ fn replace(run: &mut Run, is_added: bool) -> CheckResult {
 fn survive(run: &mut Run) -> CheckResult {
     stop(run, 1).settings.survivor = Some("m1".to_owned());
     run.isolated.insert(1);
-    wait(run, 80)?;
+    run.wait(80)?;
     assert!(run.write(1)? && run.write(2)?);
     for number in [2, 3] {
         stop(run, number).process = Process::Down { until_ms: u64::MAX };
     }
     run.isolated.clear();
     stop(run, 2);
-    wait(run, 10)?;
+    run.wait(10)?;
     run.hosts.remove(&3);
     Ok(())
 }
@@ -223,7 +220,7 @@ fn shadow(run: &mut Run) -> CheckResult {
     let settings = &mut wipe(run, 1).settings;
     settings.initial = vec![1];
     settings.shadows = true;
-    wait(run, 90)?;
+    run.wait(90)?;
     let host = stop(run, 1);
     let mut record = host.data_dir().read(false).unwrap().shadow.record.unwrap();
     let revision = record.origin.revision;

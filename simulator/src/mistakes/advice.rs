@@ -1,0 +1,147 @@
+//! An operator who runs the real checks of `doctor`, and does what they recommend.
+use std::collections::BTreeSet;
+
+use quorate_core::MemberChange;
+use quorate_disk::SimDisk;
+use quorate_insight::doctor::{Examined, Report};
+use quorate_insight::status_error::LOST_FILES;
+use quorate_proto::MemberId;
+use quorate_proto::etcdserverpb as pb;
+
+use super::holdings::writes_in;
+use super::host::{Host, Process, name_of};
+use super::{CheckResult, Run};
+use crate::check::Violation;
+use crate::node::peer_url;
+
+/// Number of steps for which members must have been connected before the cluster accepts a change.
+const HEALTH_STEPS: u64 = 60;
+
+impl Host {
+    /// Returns what `doctor` learns from this host.
+    fn examine(&self) -> Examined {
+        let listed = pb::Member {
+            id: self.machine.member_id.0,
+            name: name_of(self.address),
+            client_ur_ls: vec![self.address.to_string()],
+            ..pb::Member::default()
+        };
+        let mut examined = Examined::unseen(listed, "it is down".to_owned());
+        let running = self.machine.running.as_ref();
+        let Some(running) = running.filter(|running| running.is_ready) else {
+            examined.is_refusing = true;
+            return examined;
+        };
+        let status = running.member.status();
+        let loss = status.suspension();
+        examined.member.is_learner = !self.machine.is_voter();
+        examined.status = Ok(pb::StatusResponse {
+            header: Some(pb::ResponseHeader {
+                revision: running.member.stores().kv.current_revision(),
+                ..pb::ResponseHeader::default()
+            }),
+            leader: status.leader().0,
+            raft_index: status.committed(),
+            raft_applied_index: status.applied(),
+            errors: Vec::from_iter(loss.map(|cause| format!("{LOST_FILES}: {cause}"))),
+            ..pb::StatusResponse::default()
+        });
+        examined
+    }
+}
+
+impl Run {
+    /// Follows the recommendation of `doctor`. Returns false if there is none. No write may lose its last copy by that.
+    pub(super) fn follow_doctor(&mut self) -> CheckResult<bool> {
+        let side = self.side_of(false);
+        let members = Vec::from_iter(side.iter().map(|number| self.hosts[number].examine()));
+        let verdict = Report::of(&members, 0.0).verdict();
+        let command = verdict.command.unwrap_or_default();
+        let Some(Ok(chosen)) = command.rsplit(' ').next().map(str::parse::<u64>) else {
+            return Ok(false);
+        };
+        self.note(&format!("the operator follows doctor: {command}"));
+        let before = self.all_copies();
+        self.save_snapshot(chosen);
+        if self.leader().is_some() {
+            self.replace(chosen)?;
+        } else {
+            self.restore_all();
+        }
+        let gone = &before - &self.all_copies();
+        if !gone.is_empty() {
+            let text = format!("{command} destroys the writes {gone:?}");
+            return Err(Violation::new("advice keeps acknowledged writes", text));
+        }
+        Ok(true)
+    }
+
+    /// Returns the acknowledged writes that exist anywhere in the original cluster, or with its operator.
+    fn all_copies(&self) -> BTreeSet<u64> {
+        let mut writes = &self.shelf.writes & &self.acknowledged;
+        for number in self.side_of(false) {
+            writes.extend(self.writes_on(number));
+        }
+        writes
+    }
+
+    fn save_snapshot(&mut self, number: u64) {
+        self.take_backup(number);
+        let backup = self.shelf.backup.as_deref().unwrap_or_default();
+        self.shelf.writes.extend(writes_in(backup));
+    }
+
+    /// Stops a member, and moves what is at its path aside for `volume`.
+    pub(super) fn move_aside(&mut self, number: u64, volume: SimDisk) {
+        self.host(number).end(None, 0);
+        let writes = self.writes_on(number);
+        self.shelf.writes.extend(writes);
+        self.host(number).hidden = None;
+        self.swap_volume(number, volume);
+    }
+
+    /// Stops all members, and restores the saved snapshot on each.
+    fn restore_all(&mut self) {
+        let side = self.side_of(false);
+        for &number in &side {
+            let restored = self.restored(number);
+            self.move_aside(number, restored.unwrap_or_else(|| SimDisk::new(number)));
+            self.host(number).settings.initial.clone_from(&side);
+        }
+    }
+
+    /// Returns the host of the original cluster's leader, if that can serve.
+    pub(super) fn leader(&self) -> Option<u64> {
+        let side = self.side_of(false).into_iter();
+        let mut leaders = side.filter_map(|number| self.leader_of(number));
+        leaders.find(|leader| !self.hosts[leader].is_suspended())
+    }
+
+    /// Returns the id under which the leader lists the member of a host.
+    pub(super) fn listed_id(&self, leader: u64, number: u64) -> Option<MemberId> {
+        let members = self.hosts[&leader].member()?.status().members();
+        let is_of_host =
+            |m: &&pb::Member| m.name == name_of(number) || m.peer_ur_ls == [peer_url(number)];
+        members.iter().find(is_of_host).map(|m| MemberId(m.id))
+    }
+
+    /// Replaces a member as the manual says. It stays empty if the cluster refuses that.
+    pub(super) fn replace(&mut self, number: u64) -> CheckResult {
+        self.note(&format!("the operator replaces m{number}"));
+        self.move_aside(number, SimDisk::new(self.now_ms));
+        self.host(number).process = Process::Down { until_ms: u64::MAX };
+        self.wait(HEALTH_STEPS)?;
+        if let Some(leader) = self.leader() {
+            if let Some(id) = self.listed_id(leader, number) {
+                self.change(leader, MemberChange::Remove { id })?;
+            }
+            self.add_learner(leader, number)?;
+        }
+        let side = self.side_of(false);
+        let host = self.host(number);
+        host.settings.initial = side;
+        host.settings.joins = true;
+        host.end(None, 0);
+        Ok(())
+    }
+}

@@ -1,0 +1,280 @@
+//! Sequences of [actions](actions::Action) on a cluster of three: each pair has a seed, and other seeds draw longer ones.
+//!
+//! A supervisor starts each member that exits. The checks of the parent module apply, and these:
+//!
+//! | check | holds if |
+//! |---|---|
+//! | advice keeps acknowledged writes | following `doctor` removes no last copy of one. Open files count as a copy |
+//! | a copy never meets its original | no member with `--update-peer-urls` opens a stream from one to the other |
+//! | a healthy member has all writes | it does, unless the operator has replaced data or forced a member |
+//! | a quorum with good data serves | it does once the faults end, or the advice leads there without replacing a member that has its data |
+//! | a finished flag changes nothing | no member replaces a URL that is current |
+//! | a right flag is not refused | a member starts if its list has the address of each member |
+//! | a member tells the truth | one without files reports neither a leader nor a vote |
+mod actions;
+
+use std::collections::BTreeMap;
+
+use quorate_disk::SimDisk;
+
+use self::actions::{ACTIONS, Action};
+use super::host::{Process, name_of};
+use super::{CheckResult, Run};
+use crate::check::Violation;
+use crate::node::peer_url;
+use crate::{Report, Trace};
+
+/// Seed of the first pair of actions.
+pub const PAIR_SEEDS_FROM: u64 = 4_500_000_000_000;
+/// Number of these seeds. Each pair runs with and without `--rejoin`, and with both pauses.
+pub const PAIR_SEEDS: u64 = 4 * (ACTIONS.len() as u64).pow(2);
+
+/// Steps of a pause in which members only just notice what has happened.
+const SHORT_STEPS: u64 = 20;
+/// Steps of a pause in which they react to it.
+const LONG_STEPS: u64 = 120;
+/// Number of times that the operator looks at the cluster after the last action.
+const VISITS_MAX: u64 = 12;
+
+struct Sequence {
+    run: Run,
+    /// Earlier copies of the directories, by the number of their member.
+    copies: BTreeMap<u64, SimDisk>,
+    /// True once the operator has done something that may lose acknowledged writes.
+    has_chosen: bool,
+}
+
+/// Runs the pair of a seed, or else a sequence that it draws.
+pub(crate) fn run_seed(seed: u64, trace: Trace) -> Report {
+    let mut run = Run::new(seed, trace);
+    let pair = seed
+        .checked_sub(PAIR_SEEDS_FROM)
+        .filter(|n| *n < PAIR_SEEDS);
+    let (rejoins, actions) = match pair {
+        Some(number) => enumerate(number),
+        None => draw(&mut run),
+    };
+    let mut sequence = Sequence::new(run, rejoins);
+    let ended = sequence.play(&actions).map_err(|violation| {
+        let actions = Vec::from_iter(actions.iter().map(|(action, _)| action));
+        let detail = format!("{} (after {actions:?})", violation.text);
+        Violation::new(violation.check, detail)
+    });
+    sequence.run.report(seed, ended)
+}
+
+/// Returns the setting of `--rejoin` for the pair with this number, and its actions with the steps after each.
+fn enumerate(number: u64) -> (bool, Vec<(Action, u64)>) {
+    let count = ACTIONS.len() as u64;
+    let action = |at: u64| ACTIONS[usize::try_from(at % count).unwrap_or(0)];
+    let variant = number / count / count;
+    let steps = if variant < 2 { LONG_STEPS } else { SHORT_STEPS };
+    let actions = vec![
+        (action(number / count), steps),
+        (action(number), LONG_STEPS),
+    ];
+    (variant % 2 == 1, actions)
+}
+
+fn draw(run: &mut Run) -> (bool, Vec<(Action, u64)>) {
+    let random = &mut run.random;
+    let mut actions = Vec::new();
+    for _ in 0..random.between(3, 6) {
+        let steps = random.choose(&[0, 5, SHORT_STEPS, LONG_STEPS, LONG_STEPS]);
+        actions.extend(random.pick(ACTIONS).map(|action| (action, steps)));
+    }
+    (random.one_in(2), actions)
+}
+
+impl Sequence {
+    fn new(mut run: Run, rejoins: bool) -> Self {
+        run.has_handshakes = true;
+        run.is_upgraded = false;
+        run.is_scripted = true;
+        run.has_slow_dials = true;
+        run.hosts.retain(|number, _| *number <= 3);
+        for host in run.hosts.values_mut() {
+            host.settings.initial = vec![1, 2, 3];
+            host.settings.rejoins = rejoins;
+            host.settings.follows &= rejoins;
+            host.room_percent = None;
+        }
+        Self {
+            run,
+            copies: BTreeMap::new(),
+            has_chosen: false,
+        }
+    }
+
+    fn play(&mut self, actions: &[(Action, u64)]) -> CheckResult {
+        self.set_up()?;
+        for &(action, steps) in actions {
+            self.perform(action)?;
+            self.pause(steps)?;
+        }
+        self.run.note("the faults end");
+        self.run.take_copies();
+        self.run.isolated.clear();
+        self.return_directories();
+        self.recover()?;
+        self.check_writes()?;
+        self.run.stay_quiet()
+    }
+
+    /// Creates a cluster with some writes, of which the shelf has an earlier copy and a backup. Half of the clusters grow from a first
+    /// member whose list has only itself.
+    fn set_up(&mut self) -> CheckResult {
+        if self.run.random.one_in(2) {
+            for (&number, host) in &mut self.run.hosts {
+                host.settings.initial = (1..=number).collect();
+                host.settings.joins = number > 1;
+                host.end(None, if number > 1 { u64::MAX } else { 0 });
+            }
+            for number in [2, 3] {
+                self.run.wait(70)?;
+                self.run.add_learner(1, number)?;
+                self.run.host(number).end(None, 0);
+            }
+        }
+        self.run.converge()?;
+        self.run.take_backup(1);
+        self.shelve();
+        self.run.converge()?;
+        self.run.wait(60)?;
+        self.write()
+    }
+
+    /// Puts a key through each member of the original cluster.
+    fn write(&mut self) -> CheckResult {
+        for number in self.run.side_of(false) {
+            self.run.write(number)?;
+        }
+        Ok(())
+    }
+
+    /// Lets time pass. In half of the pauses, clients write once a second.
+    fn pause(&mut self, steps: u64) -> CheckResult {
+        let is_busy = self.run.random.one_in(2);
+        for step in 0..steps {
+            self.run.step()?;
+            self.check_summaries()?;
+            if is_busy && step % 10 == 9 {
+                self.write()?;
+            }
+        }
+        self.check_writes()
+    }
+
+    fn check_summaries(&self) -> CheckResult {
+        let suspended = self.run.hosts.values().filter(|host| host.is_suspended());
+        for (host, summary) in suspended.filter_map(|h| Some((h, h.history_summary()?))) {
+            if summary.may_vote || summary.has_leader {
+                let text = format!(
+                    "m{} has no files, and reports a vote or a leader",
+                    host.address
+                );
+                return Err(Violation::new("a member tells the truth", text));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the keys of each member that serves a linearizable read.
+    fn check_writes(&mut self) -> CheckResult {
+        for number in self.run.side_of(false) {
+            if self.has_chosen || !self.run.read(number)? {
+                continue;
+            }
+            let missing = &self.run.acknowledged - &self.run.hosts[&number].served_writes();
+            if !missing.is_empty() {
+                let text = format!("m{number} serves without the writes {missing:?}");
+                return Err(Violation::new("a healthy member has all writes", text));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns true if each host of the original cluster has its files, votes, is listed at its address, and serves.
+    fn is_whole(&mut self) -> CheckResult<bool> {
+        let Some(leader) = self.run.leader() else {
+            return Ok(false);
+        };
+        for number in self.run.side_of(false) {
+            let host = &self.run.hosts[&number];
+            let is_in_order = host.loss.is_none()
+                && host.machine.is_voter()
+                && self.run.leader_of(number) == Some(leader)
+                && self.is_listed_at(leader, number);
+            if !is_in_order || !self.run.read(number)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns false if the member at `number` has another URL stored for the member at `address`.
+    fn is_listed_at(&self, number: u64, address: u64) -> bool {
+        let members = self.run.hosts[&number]
+            .member()
+            .map(|m| m.status().members());
+        let mut members = members.iter().flat_map(|members| members.iter());
+        members.all(|m| m.name != name_of(address) || m.peer_ur_ls == [peer_url(address)])
+    }
+
+    /// Looks at the cluster from time to time, and follows the advice, until it is whole.
+    fn recover(&mut self) -> CheckResult {
+        for visit in 0..VISITS_MAX {
+            for _ in 0..LONG_STEPS / SHORT_STEPS {
+                self.run.wait(SHORT_STEPS)?;
+                if !self.has_chosen && self.is_whole()? {
+                    return Ok(());
+                }
+            }
+            let has_lost_files = self.run.hosts.values().any(|host| host.loss.is_some());
+            if has_lost_files {
+                self.run.follow_doctor()?;
+            } else if self.has_chosen {
+                return self.run.find_way_out();
+            } else {
+                self.mend(visit)?;
+            }
+        }
+        let text = "the advice does not lead to a whole cluster";
+        Err(Violation::new("a quorum with good data serves", text))
+    }
+
+    /// Takes one step towards a whole cluster in which no directory is lost: for a move, an empty member or a lost quorum.
+    fn mend(&mut self, visit: u64) -> CheckResult {
+        let side = self.run.side_of(false);
+        let lacks_flag = |number: &u64| {
+            let settings = &self.run.hosts[number].settings;
+            let has_flag = settings.moves && settings.initial == side;
+            !has_flag
+                && !side
+                    .iter()
+                    .all(|address| self.is_listed_at(*number, *address))
+        };
+        if side.iter().any(lacks_flag) {
+            return self.set_flag();
+        }
+        let Some(leader) = self.run.leader() else {
+            let is_empty = |number: &&u64| !self.run.hosts[*number].has_log_and_database();
+            let has_quorum = side.iter().filter(is_empty).count() * 2 < side.len();
+            return match has_quorum {
+                true => Ok(()),
+                false => self.run.follow_doctor().map(drop),
+            };
+        };
+        for address in side {
+            let host = &self.run.hosts[&address];
+            let has_data = host.has_log_and_database() && host.lost_id.is_none();
+            let is_out = host.process != Process::Running && !has_data;
+            if !self.is_listed_at(leader, address) {
+                self.update_url(address)?;
+            } else if is_out && visit > 0 {
+                return self.run.replace(address);
+            }
+        }
+        Ok(())
+    }
+}

@@ -176,6 +176,8 @@ fn restore_without_the_wal_dir_serves_but_an_old_wal_in_the_data_directory_is_no
         let usual_dir = copy.data_dir().join("member/wal");
         let first_wal = home.path().join("first");
         copy_dir(&usual_dir, &first_wal).unwrap();
+        // A start that was refused, for example because of an old WAL, leaves this file.
+        fs::write(copy.data_dir().join("member/lock"), "").unwrap();
         let mut server = copy.start().unwrap();
         assert_eq!(Member::of(&copy).run_ok("get a"), "a\n1\n");
         Member::of(&copy).run_ok("put b 2");

@@ -5,21 +5,21 @@ use quorate_disk::create_dir_durable;
 use quorate_etcd_data::{Directories, inspect};
 use quorate_wal::Wal;
 
-use super::bootstrap::{Error, INITIAL_TERM, LOCK_FILE, disk_error};
+use super::bootstrap::{Error, INITIAL_TERM, disk_error};
 use super::moves::move_file;
-use super::{DEFAULT_WAL_DIR, DataDir};
+use super::{DEFAULT_WAL_DIR, DataDir, notes};
 
 impl DataDir {
-    /// Returns the only segment in `member/wal`, if `--wal-dir` has no WAL, and that segment is provably the member's whole WAL:
-    /// it belongs to the database, neither has seen a leader, and no member has opened the directory with another WAL.
+    /// Returns the only segment in `member/wal`, if `--wal-dir` has no WAL, and that segment is the member's whole WAL: it belongs
+    /// to the database, neither has seen a leader, and Quorate has not opened the directory with another WAL.
     pub(crate) fn find_restored_wal(&self) -> Option<PathBuf> {
         let wal_dir = self.options.wal_dir.as_ref()?;
         if Wal::exists(&*self.disk, wal_dir).unwrap_or(true) {
             return None;
         }
-        // A member creates this file, durably, before its first write. Its database may not show the writes for some seconds.
-        let lock_file = self.member_dir().join(LOCK_FILE);
-        if self.disk.exists(&lock_file).unwrap_or(true) {
+        // A member stores this file when it has opened a WAL. Its database may not show its writes for some seconds.
+        let lineage_file = self.member_dir().join(notes::HISTORY);
+        if self.disk.exists(&lineage_file).unwrap_or(true) {
             return None;
         }
         let usual_dir = self.path().join(DEFAULT_WAL_DIR);

@@ -131,8 +131,11 @@ pub fn salvage(
     while exists(&**disk, &kept_path(number))? {
         number += 1;
     }
-    // A crash of a release before 0.1.6 may leave no database. The last kept file is put back, and the salvage starts again.
-    let was_interrupted = exists(&**disk, &unfinished)? && number > 1 && !exists(&**disk, &path)?;
+    // A crash of a release before 0.1.6 may leave no database, and a start then creates an empty one. The last kept file is put back,
+    // and the salvage starts again.
+    let is_empty = || Scanner::open(&**disk, &path).is_ok_and(|file| file.applied().index == 0);
+    let was_interrupted =
+        exists(&**disk, &unfinished)? && number > 1 && (!exists(&**disk, &path)? || is_empty());
     if was_interrupted {
         number -= 1;
         rename(&kept_path(number), &file)?;

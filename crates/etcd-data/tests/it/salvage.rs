@@ -400,12 +400,17 @@ fn unreadable_header_costs_nothing_while_the_first_segment_exists() {
 /// Releases before 0.1.6 move the damaged file aside while the new one still has its temporary name.
 #[test]
 fn salvage_that_an_earlier_release_began_can_be_repeated() {
-    let member = Member::crashed(false);
-    let disk = member.damaged(&database(), 0, Damage::FlippedBit);
-    let kept = database().with_extension("db.damaged.1");
-    disk.rename(&database(), &kept).unwrap();
-    let unfinished = database().with_extension("db.salvage");
-    disk.poke(&unfinished, vec![1]).unwrap();
-    let (_, found) = in_place(&disk).unwrap();
-    assert_eq!(found, (member.keys(), member.revision()));
+    for was_started in [false, true] {
+        let member = Member::crashed(false);
+        let disk = member.damaged(&database(), 0, Damage::FlippedBit);
+        let kept = database().with_extension("db.damaged.1");
+        disk.rename(&database(), &kept).unwrap();
+        let unfinished = database().with_extension("db.salvage");
+        disk.poke(&unfinished, vec![1]).unwrap();
+        if was_started {
+            Backend::open(Arc::new(disk.clone()), &database(), Default::default()).unwrap();
+        }
+        let (_, found) = in_place(&disk).unwrap();
+        assert_eq!(found, (member.keys(), member.revision()));
+    }
 }

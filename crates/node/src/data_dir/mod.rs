@@ -61,12 +61,14 @@ pub(crate) const DEFAULT_WAL_DIR: &str = "member/wal";
 /// Directory of the temporary files of a restore, in the data directory. `snapshot restore` marks its work with a file of this name.
 pub(crate) const RESTORING_DIR: &str = quorate_core::RESTORING;
 
+/// The new database of a salvage, until that is complete.
+pub(crate) const UNFINISHED_SALVAGE: &str = "member/snap/quorate.db.salvage";
 /// Names that only an interrupted restore, salvage or rejoin leaves in an otherwise empty data directory.
 const UNFINISHED: [&str; 5] = [
     RESTORING_DIR,
     "member/snap/quorate.db.restore",
     "member/snap/quorate.db.restore.new",
-    "member/snap/quorate.db.salvage",
+    UNFINISHED_SALVAGE,
     "member/rejoin.json",
 ];
 

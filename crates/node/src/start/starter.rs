@@ -20,7 +20,7 @@ use crate::data_dir::in_use::when_unused;
 use crate::data_dir::options::bootstrap_options;
 use crate::data_dir::recovery::{self, Restore};
 use crate::data_dir::reserve::plain_disk;
-use crate::data_dir::{Content, DataDir, Facts};
+use crate::data_dir::{Content, DataDir, Facts, UNFINISHED_SALVAGE};
 use crate::error::{ExitReason, StartError};
 use crate::extras::backup::OpenArchive;
 use crate::extras::shadow::FirstCopy;
@@ -272,6 +272,13 @@ impl Round<'_> {
 
     /// Logs the other versions of the database, which may have the data that a failed start has missed.
     fn name_leftovers(&self) {
+        let salvaged = self.dir.path().join(UNFINISHED_SALVAGE);
+        if self.disk.exists(&salvaged).unwrap_or(false) {
+            tracing::error!(
+                path = %salvaged.display(),
+                "this file is from an interrupted salvage; run `quoratectl data salvage` again"
+            );
+        }
         for path in leftovers(&*self.disk, &self.dir.snap_dir()).unwrap_or_default() {
             tracing::error!(
                 path = %path.display(),

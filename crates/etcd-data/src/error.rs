@@ -146,6 +146,11 @@ pub enum Error {
         /// Owner of the log.
         identity: Identity,
     },
+    /// The database was restored, and the log in this directory is from before that.
+    #[error(
+        "the WAL in {0} has a different lineage than the database, which was restored; move that WAL aside"
+    )]
+    LogPrecedesRestore(PathBuf),
     /// A file is damaged.
     #[error("{path} is corrupt at byte {offset}: {what}; {}", remedy::LOST_DATA)]
     Corrupt {

@@ -132,6 +132,11 @@ impl Plan {
             });
         }
         database.check()?;
+        // Only a restore gives a database keys that no leader has touched, and the log that it writes begins with a snapshot.
+        let is_restored = term == INITIAL_TERM && database.summary.revision > 1;
+        if is_restored && log.snapshot.index == 0 {
+            return Err(Error::LogPrecedesRestore(dirs.wal.clone()));
+        }
         // A database without a term is from etcd 3.4, and may already contain effects of the entries after its index.
         // Its running digest, which members compare, is therefore marked as unknown for all entries of the log.
         let digest = match database.summary.term {

@@ -3,6 +3,7 @@ use quorate_backend::{Backend, TERM_KEY, Table};
 use quorate_lease::Lessor;
 use quorate_proto::LeaseId;
 use quorate_proto::leasepb::Lease;
+use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::raftpb::{ConfChange, ConfState};
 use quorate_wal::{Entry, Recovered};
 
@@ -148,6 +149,27 @@ fn received_database_is_used_only_if_its_snapshot_is_committed() {
     etcd.write_database(&image_file(50), &rows(52, 3));
     assert_eq!(extent(&etcd.take_over().unwrap())[..3], [0, 10, 5]);
     assert_eq!(applied(&etcd).index, 3);
+}
+
+#[test]
+fn log_from_before_a_restore_is_rejected() {
+    let mut restored = rows(1, 1);
+    let revision = [&2_u64.to_be_bytes()[..], b"_", &[0; 8]].concat();
+    let pair = KeyValue {
+        key: "k".into(),
+        create_revision: 2,
+        mod_revision: 2,
+        version: 1,
+        ..KeyValue::default()
+    };
+    restored.insert((Table::Key, revision), pair.encode_to_vec());
+    let mut etcd = SimulatedEtcd::new();
+    etcd.append(1..=1, 1);
+    etcd.append(2..=5, 2);
+    etcd.commit(5, 2);
+    etcd.flush();
+    etcd.write_database("db", &restored);
+    assert!(rejection(&etcd).contains("which was restored; move that WAL aside"));
 }
 
 #[test]

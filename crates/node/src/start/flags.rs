@@ -62,6 +62,8 @@ pub struct Flags {
     pub is_first: bool,
     /// Volume of its directories that should be mounted and is not.
     pub missing_volume: Option<PathBuf>,
+    /// True if `member/snap/db` is a mount point, so that no file can replace it.
+    pub is_database_mounted: bool,
     /// Its election timeout in milliseconds.
     pub election_ms: u64,
     /// Time for which it looks for the source of a repair, in milliseconds.
@@ -130,6 +132,7 @@ impl Flags {
                 .is_none_or(|limit| (earlier.count() as u64) < limit)
         };
         let snap_dir = config.data_dir.join(SNAP_DIR);
+        let is_database_mounted = mounts::is_mount_point(&snap_dir.join("db"));
         let dirs = [config.data_dir.clone(), snap_dir, config.wal_dir()];
         Self {
             advertised_urls: url_texts(&config.initial_advertise_peer_urls),
@@ -162,6 +165,7 @@ impl Flags {
             first_state: FirstState::of(config, is_alone),
             is_first: first_name == Some(&config.name),
             missing_volume: dirs.iter().find_map(|dir| mounts::missing_volume(dir)),
+            is_database_mounted,
             election_ms: ms(config.election_timeout()),
             repair_patience_ms: ms(REPAIR_PATIENCE),
             initial_cluster: Some(parsed),

@@ -19,6 +19,9 @@ use crate::error::StartError;
 use crate::extras::shadow::files;
 use crate::storage::restore::Restore;
 
+const MOUNTED_DATABASE: &str =
+    "member/snap/db is a mount point, so it cannot be converted; mount its directory instead";
+
 /// All starts of one member in one process.
 ///
 /// [`Self::poll`] decides, and changes no file. The driver does what the [`Step`] says, which yields the next step. Any error goes to
@@ -306,7 +309,12 @@ impl StartMachine {
     pub(super) fn conversion_check(&self) -> Box<MemberCheck<'static>> {
         let flags = self.flags.clone();
         let facts = self.facts.clone();
-        Box::new(move |own_id, members| flags.check_move_from_etcd(&facts, own_id, members))
+        Box::new(move |own_id, members| {
+            if flags.is_database_mounted {
+                return Err(MOUNTED_DATABASE.to_owned());
+            }
+            flags.check_move_from_etcd(&facts, own_id, members)
+        })
     }
 
     /// Carries out a [`Step::Convert`]: releases the lock, because `convert` replaces the files, and runs it.

@@ -18,6 +18,13 @@ pub(super) fn missing_volume(dir: &Path) -> Option<PathBuf> {
     missing_among(&wanted, &mounted, dir)
 }
 
+/// Returns true if something is mounted at `path`.
+pub(super) fn is_mount_point(path: &Path) -> bool {
+    let mounted = fs::read("/proc/self/mounts").unwrap_or_default();
+    let path = resolved(path);
+    mount_points(&mounted).any(|point| point == path)
+}
+
 /// Returns a mount point in the table `wanted` that contains `dir`, and lies below the innermost mount around `dir`.
 fn missing_among(wanted: &[u8], mounted: &[u8], dir: &Path) -> Option<PathBuf> {
     let dir = resolved(dir);

@@ -132,3 +132,22 @@ fn member_outlives_the_defragmentation_of_a_database_that_is_a_mount() {
     let _server = setup.start().unwrap();
     assert_has(&run(&setup, "get after"), &["defragmentation"]);
 }
+
+#[test]
+fn database_of_etcd_that_is_a_mount_is_not_converted() {
+    let setup = new_member(&[]);
+    setup.start().unwrap().terminate().unwrap();
+    Ctl::offline()
+        .line("data to-etcd")
+        .arg(setup.data_dir())
+        .ok();
+    let database = setup.data_dir().join("member/snap/db");
+    let Some(_mount) = Mount::bind(&database, &database) else {
+        return;
+    };
+    let (_, log) = setup.start_refused().unwrap();
+    assert_has(
+        &log,
+        &["is a mount point", "the data directory is unchanged"],
+    );
+}

@@ -72,27 +72,23 @@ impl Client {
         let mut undialed = (0..count).map(|turn| (first + turn) % count);
         let mut dials = JoinSet::new();
         let mut best: Option<Dialed> = None;
+        // Set once an unfit endpoint has responded.
         let mut search_until = None;
-        loop {
+        while search_until.is_none_or(|until| Instant::now() < until) {
             if let Some(at) = undialed.next() {
                 dials.spawn(dial_one(self.settings.clone(), at));
+            } else if dials.is_empty() {
+                break;
             }
-            let finished = if undialed.len() > 0 {
-                // The next endpoint is dialed after a short delay, or as soon as a dial ends.
-                let next = timeout(CONNECTION_ATTEMPT_DELAY, dials.join_next());
-                next.await.unwrap_or_default()
-            } else if best.is_some() {
-                let until = *search_until.get_or_insert_with(|| end_of_search(deadline));
-                let next = timeout_at(until, dials.join_next());
-                next.await.unwrap_or_default()
-            } else {
-                dials.join_next().await
-            };
-            match finished {
-                Some(Ok(Ok(dialed))) if dialed.fitness == Fitness::Fit => {
+            // The next endpoint is dialed after a short delay, or as soon as a dial ends.
+            let next_dial = Instant::now() + CONNECTION_ATTEMPT_DELAY;
+            let wake_at = search_until.map_or(next_dial, |until| next_dial.min(until));
+            match timeout_at(wake_at, dials.join_next()).await {
+                Ok(Some(Ok(Ok(dialed)))) if dialed.fitness == Fitness::Fit => {
                     return Some((dialed.at, dialed.opened));
                 }
-                Some(Ok(Ok(dialed))) => {
+                Ok(Some(Ok(Ok(dialed)))) => {
+                    search_until.get_or_insert_with(|| end_of_search(deadline, undialed.len()));
                     if best
                         .as_ref()
                         .is_none_or(|best| dialed.fitness > best.fitness)
@@ -100,11 +96,11 @@ impl Client {
                         best = Some(dialed);
                     }
                 }
-                Some(Ok(Err(error))) => self.record(error, deadline.is_none()),
-                None if undialed.len() == 0 => return best.map(|best| (best.at, best.opened)),
-                None | Some(Err(_)) => {}
+                Ok(Some(Ok(Err(error)))) => self.record(error, deadline.is_none()),
+                Ok(None | Some(Err(_))) | Err(_) => {}
             }
         }
+        best.map(|best| (best.at, best.opened))
     }
 
     /// Stores a connection error to report at the deadline. The first failed handshake is never replaced, since it says
@@ -129,10 +125,11 @@ impl Client {
 }
 
 /// Returns the time until which a fit endpoint is awaited in place of an unfit one. It leaves at least half of its time to the call.
-fn end_of_search(deadline: Deadline) -> Instant {
+fn end_of_search(deadline: Deadline, undialed: usize) -> Instant {
     let now = Instant::now();
     let half = deadline.map_or(Duration::MAX, |deadline| (deadline - now) / 2);
-    now + half.min(SEARCH_TIME)
+    let dial_time = CONNECTION_ATTEMPT_DELAY * u32::try_from(undialed).unwrap_or(u32::MAX);
+    now + half.min(dial_time + SEARCH_TIME)
 }
 
 /// Connects to the endpoint with the index `at`. If there are others to choose from, also asks for its fitness.

@@ -57,4 +57,7 @@ fn member_without_a_leader_is_passed_over_unless_no_other_responds() {
     assert_commands_work(&both);
     cluster.pause(leader, true).unwrap();
     ctl_ok(&both, "get a --consistency=s");
+    // Dialing these in turn takes longer than the command may.
+    let many = endpoints(&cluster, &[&[isolated][..], &[leader; 24]].concat());
+    ctl_ok(&many, "get a --consistency=s --command-timeout=4s");
 }

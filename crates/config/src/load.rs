@@ -71,15 +71,7 @@ impl Exit {
             .write_all(self.stdout.as_bytes())
             .and_then(|()| io::stdout().flush());
         if !self.notices.is_empty() {
-            // If the configured outputs cannot be opened, the lines go to the default output.
-            let logger =
-                Logger::start(&self.log).or_else(|_| Logger::start(&log::Options::default()));
-            if let Ok(logger) = logger {
-                for notice in &self.notices {
-                    logger.write(notice);
-                }
-                logger.flush();
-            }
+            Logger::write_once(&self.log, &self.notices);
         }
         ExitCode::from(self.code)
     }

@@ -60,6 +60,19 @@ pub struct Logger {
 }
 
 impl Logger {
+    /// Writes the last lines of a process that has no logger yet. If the outputs cannot be opened, they go to the default one. If no
+    /// thread can be started, only that error is printed.
+    #[doc(hidden)]
+    pub fn write_once(options: &Options, records: &[Record]) {
+        match Logger::start(options).or_else(|_| Logger::start(&Options::default())) {
+            Ok(logger) => {
+                records.iter().for_each(|record| logger.write(record));
+                logger.flush();
+            }
+            Err(error) => drop(writeln!(io::stderr(), "{error}")),
+        }
+    }
+
     /// Opens the outputs and starts the writer.
     ///
     /// # Errors

@@ -1,5 +1,4 @@
 //! The server binary.
-use std::io::Write as _;
 use std::process::ExitCode;
 
 mod allocator;
@@ -45,14 +44,7 @@ fn main() -> ExitCode {
         Err(error) => {
             // The configured log cannot be opened, so the error goes to a default one.
             let line = Record::new(Level::Warn, "failed to verify flags").error(&error);
-            match Logger::start(&Options::default()) {
-                Ok(logger) => {
-                    logger.write(&line);
-                    logger.flush();
-                }
-                // No log works without a thread.
-                Err(_) => drop(writeln!(std::io::stderr(), "{error}")),
-            }
+            Logger::write_once(&Options::default(), &[line]);
             return ExitCode::from(1);
         }
     };

@@ -247,8 +247,10 @@ fn refusing(dir: &Path, call: &str, error: Errno) -> String {
 fn sandbox_without_threads_is_named_as_the_cause() {
     let dir = tempfile::tempdir().unwrap();
     let prefix = refusing(dir.path(), "clone3", Errno::PERM);
-    let log = refusal(server(dir.path(), &prefix, "--name=default"));
-    assert_has(&log, &["cannot start a thread", "clone3"]);
+    for flag in ["--name=default", "--log-level=bogus"] {
+        let log = refusal(server(dir.path(), &prefix, flag));
+        assert_has(&log, &["cannot start a thread", "clone3"]);
+    }
 }
 
 #[test]

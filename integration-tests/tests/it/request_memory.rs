@@ -184,6 +184,11 @@ fn v2_role_that_is_too_large_to_store_is_refused_before_it_is_parsed() {
     let body = format!(r#"{{"role":"a","permissions":{{"kv":{{"read":[{paths}""]}}}}}}"#);
     let status = member.send(&member.setup.endpoint(), "PUT /v2/auth/roles/a", &body);
     assert_eq!(status, Some(400));
+
+    let indent = " ".repeat(2_000_000);
+    let body = format!(r#"{{"role":"a",{indent}"permissions":{{"kv":{{"read":["/a"]}}}}}}"#);
+    let status = member.send(&member.setup.endpoint(), "PUT /v2/auth/roles/a", &body);
+    assert_eq!(status, Some(201));
 }
 
 #[test]

@@ -293,12 +293,14 @@ impl Exchange<'_> {
     }
 
     /// Reads a whole body of JSON, and waits until there is memory to parse it. The memory for its lists is estimated
-    /// from the number of commas, and stays reserved until the reply. A body above `bytes_max` is not parsed.
+    /// from the number of commas, and stays reserved until the reply. A body above `bytes_max`, without its white
+    /// space, is not parsed.
     async fn read_json_body(&mut self, bytes_max: usize) -> Result<Bytes, &'static str> {
         // A growing list may have twice the room that it needs.
         const ITEM_BYTES: usize = 2 * size_of::<String>();
         let body = self.read_body().await?;
-        if body.len() > bytes_max {
+        let text = body.iter().filter(|byte| !byte.is_ascii_whitespace());
+        if text.count() > bytes_max {
             return Err("etcdserver: request is too large");
         }
         let items_max = body.split(|byte| *byte == b',').count();

@@ -231,16 +231,16 @@ fn figures_of(handle: &std::fs::File) -> Option<StatVfs> {
 
 /// Returns true if this process is root outside of any user namespace too. Without `/proc`, it assumes that there is no namespace.
 fn is_root_of_host() -> bool {
-    static HAS_USERS_OF_HOST: LazyLock<bool> = LazyLock::new(|| {
+    static KEEPS_ROOT: LazyLock<bool> = LazyLock::new(|| {
         let map = std::fs::read_to_string("/proc/self/uid_map").ok();
-        map.is_none_or(|map| is_identity_map(&map))
+        map.is_none_or(|map| keeps_root(&map))
     });
-    rustix::process::geteuid().is_root() && *HAS_USERS_OF_HOST
+    rustix::process::geteuid().is_root() && *KEEPS_ROOT
 }
 
-/// Returns true if a `uid_map` is that of the initial user namespace. Source: user_namespaces(7).
-fn is_identity_map(map: &str) -> bool {
-    map.split_whitespace().eq(["0", "0", "4294967295"])
+/// Returns true if a `uid_map` maps root to root. Source: user_namespaces(7).
+fn keeps_root(map: &str) -> bool {
+    map.split_whitespace().take(2).eq(["0", "0"])
 }
 
 #[cfg(test)]
@@ -249,8 +249,9 @@ mod tests {
 
     #[test]
     fn root_of_a_user_namespace_is_not_root_of_the_host() {
-        assert!(is_identity_map("         0          0 4294967295\n"));
-        assert!(!is_identity_map("0 1000 1\n1 100000 65536\n"));
-        assert!(!is_identity_map(""));
+        assert!(keeps_root("         0          0 4294967295\n"));
+        assert!(!keeps_root("0 1000 1\n1 100000 65536\n"));
+        assert!(keeps_root("0 0 1\n"));
+        assert!(!keeps_root(""));
     }
 }

@@ -30,11 +30,13 @@ use crate::digest::INITIAL_TERM;
 use crate::ids::first_u64;
 use crate::internal_raft_request::{self, Content};
 
+mod custody;
 mod origin;
 mod summary;
 #[cfg(test)]
 mod tests;
 
+pub use custody::{Custody, OwnData};
 pub use origin::Origin;
 pub use summary::LineageSummary;
 

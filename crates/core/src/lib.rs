@@ -233,7 +233,7 @@ pub use handles::{CurrentStores, Handles, ReplySink, RequestQueue, StoreHandles}
 #[doc(hidden)]
 pub use has_started::HasStarted;
 #[doc(hidden)]
-pub use history::{Branch, Lineage, LineageSummary, Moment, Origin, Relation};
+pub use history::{Branch, Custody, Lineage, LineageSummary, Moment, Origin, OwnData, Relation};
 pub use ids::{cluster_id, member_id};
 pub use image::{
     BACKEND_FILE, BatchPipeline, BboltEncoder, BboltSizer, BulkLoad, ImageError, Import,

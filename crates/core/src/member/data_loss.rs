@@ -27,8 +27,8 @@
 //! | a message of another cluster arrives | none | it is rejected on receipt |
 //!
 //! Each of these signs shows only that two members disagree. The other one may have started without its volume, and this one may have the
-//! last copy of the real data. So the failure is [`FailureKind::DataLost`], which is recorded and allows a rejoin, only if both are proven
-//! to have one history, or if no client has written to this member. Otherwise it is [`FailureKind::Contradicted`], and describes both.
+//! last copy of the real data. So the failure is [`FailureKind::DataLost`], which is recorded and allows a rejoin, only if the other
+//! is proven to have this one's committed entries, or if no client has written to this member. Otherwise it is [`FailureKind::Contradicted`], and describes both.
 //!
 //! A member that is not the only voter stops a little later, so that the others can detect the same loss. Meanwhile it
 //! ignores the member that showed it the loss. Otherwise the two would vote for each other, and mix two histories.

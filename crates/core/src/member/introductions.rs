@@ -20,7 +20,7 @@ use raft::eraftpb::Entry;
 
 use super::Member;
 use crate::actions::{FailureKind, LogEvent};
-use crate::history::{Lineage, LineageSummary, Moment, Step};
+use crate::history::{Custody, Lineage, LineageSummary, Moment, OwnData, Step};
 
 mod outsiders;
 
@@ -77,7 +77,9 @@ struct Peer {
     is_down: bool,
     /// True if its last lineage summary had a leader.
     has_leader: bool,
-    /// Its last lineage summary in words, if the two lineages could not be compared.
+    /// The part of this member's data that it had at its last lineage summary.
+    custody: Custody,
+    /// That summary in words.
     description: String,
 }
 
@@ -212,9 +214,8 @@ impl Member {
     pub fn handle_history_summary(&mut self, summary: &LineageSummary) {
         let id = summary.member_id;
         let now_ms = self.now_ms;
-        let raft = &self.node.raft;
         let is_other_cluster = summary.cluster_id != self.config.cluster_id.0;
-        if is_other_cluster || id == raft.id || self.stores.cluster.is_removed(id) {
+        if is_other_cluster || id == self.node.raft.id || self.stores.cluster.is_removed(id) {
             return;
         }
         let members = self.stores.cluster.members().count();
@@ -223,27 +224,22 @@ impl Member {
         let may_replace_data = self.is_blank() || !summary.history.is_blank;
         let may_outvote =
             summary.has_leader && may_replace_data && self.may_be_outvoted_by(summary);
-        let Some(state) = &mut self.introductions else {
-            return;
-        };
         // A peer that does not run raft yet is not admitted. It is only noted if it has another lineage.
         if !summary.is_running {
             return self.note_starting_peer(summary);
         }
-        let lineage = &mut state.lineage;
-        // The leader's lineage is adopted only after this member has applied an entry since its start. The term alone
-        // is no proof that the leader continues this lineage, because two lineages can have the same term.
-        if id == raft.leader_id && lineage.term == raft.term && lineage.index > state.start_index {
-            state.is_unstored |= lineage.adopt(&summary.history);
-        }
-        state.is_unstored |= lineage.complete_from(&summary.history);
-        state.is_unstored |= lineage.add_witness(&summary.history);
-        let is_in_line = lineage.is_in_line_with(&summary.history);
-        let description = is_in_line.is_none().then(|| summary.describe(lineage));
+        self.learn_from(summary);
+        let custody = self.judge_own_data(|own| own.custody_of(&summary.history));
+        let Some(state) = &mut self.introductions else {
+            return;
+        };
+        let is_in_line = state.lineage.is_in_line_with(&summary.history);
+        let description = summary.describe(&state.lineage);
         let Some(peer) = state.peer(id, members) else {
             return;
         };
-        peer.description = description.unwrap_or_default();
+        peer.custody = custody;
+        peer.description = description;
         let was_foreign = matches!(peer.acquaintance, Acquaintance::Foreign(_));
         // The time since which the peer could outvote this member without interruption.
         let led_since_ms = match peer.acquaintance {
@@ -274,6 +270,38 @@ impl Member {
 }
 
 impl Member {
+    /// Adds to this member's lineage what that of a peer shows about it.
+    fn learn_from(&mut self, summary: &LineageSummary) {
+        let raft = &self.node.raft;
+        let Some(state) = &mut self.introductions else {
+            return;
+        };
+        let lineage = &mut state.lineage;
+        // The leader's lineage is adopted only after this member has applied an entry since its start. The term alone
+        // is no proof that the leader continues this lineage, because two lineages can have the same term.
+        let is_of_leader = summary.member_id == raft.leader_id && lineage.term == raft.term;
+        if is_of_leader && lineage.index > state.start_index {
+            state.is_unstored |= lineage.adopt(&summary.history);
+        }
+        state.is_unstored |= lineage.complete_from(&summary.history);
+        state.is_unstored |= lineage.add_witness(&summary.history);
+    }
+
+    /// Calls `judge` with this member's data. Without a lineage, nothing is proven.
+    pub(super) fn judge_own_data(&self, judge: impl FnOnce(OwnData<'_>) -> Custody) -> Custody {
+        let Some(state) = &self.introductions else {
+            return Custody::Unproven;
+        };
+        let mut logged = state.lineage.clone();
+        for entry in self.node.store().entries_between(logged.index, u64::MAX) {
+            logged.record(entry.into(), Moment::default);
+        }
+        judge(OwnData {
+            committed: &state.lineage,
+            logged: Some(&logged),
+        })
+    }
+
     /// Returns true if this member has a leader. A voter forgets a silent leader when it campaigns. A learner never
     /// campaigns, so it must also be connected to the leader and have heard from it within an election timeout.
     fn has_live_leader(&self) -> bool {

@@ -6,7 +6,7 @@ use prost::Message as _;
 use quorate_backend::Backend;
 use quorate_core::{
     Applier, ApplySettings, Cluster, ClusterMember, CommittedEntry, Lineage, LineageSummary,
-    Origin, backend_path,
+    Origin, OwnData, backend_path,
 };
 use quorate_disk::{CopyOnWriteDisk, Disk, OpenMode};
 use quorate_proto::raftpb::{ConfChange, ConfChangeType};
@@ -56,6 +56,14 @@ impl Peer {
 }
 
 impl DataCopy {
+    /// Returns its data, for the question whether the cluster has it.
+    pub(crate) fn data(&self) -> OwnData<'_> {
+        OwnData {
+            committed: &self.summary.history,
+            logged: self.whole.as_ref(),
+        }
+    }
+
     /// Returns the longest lineage that the files show. An operator who discards the copy discards all of it.
     pub(crate) fn longest(&self) -> &Lineage {
         self.whole.as_ref().unwrap_or(&self.summary.history)

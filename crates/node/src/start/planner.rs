@@ -1,7 +1,7 @@
 //! The state of a start between two decisions: the last failure, the answers, and what has been tried.
 use std::collections::BTreeSet;
 
-use quorate_core::LineageSummary;
+use quorate_core::{Custody, LineageSummary};
 use quorate_proto::{ClusterId, MemberId};
 
 use super::applicant::Applicant;
@@ -376,6 +376,11 @@ impl Planner {
         let occasion = self.occasion(flags, facts);
         let (place, voters, wait_reason) = self.place(survey, waited_ms);
         let (repair, source) = self.repair(survey, waited_ms, now);
+        // A repair gives up only the database. The WAL keeps the entries that may not be committed.
+        let needed_custody = match source {
+            Some(_) => Custody::Committed,
+            None => Custody::All,
+        };
         let situation = Situation {
             last: self.last,
             content: facts.content,
@@ -388,7 +393,7 @@ impl Planner {
             repair,
             rejoin: Rejoin::of(flags, facts, now.unix_ms),
             others: answers.map_or(Others::Unasked, |_| survey.others()),
-            history_match: survey.history_match_with(source, occasion),
+            history_match: survey.history_match(occasion, needed_custody),
             place,
             shadow: Shadowing::of(flags, facts),
         };

@@ -1,5 +1,5 @@
 //! Conclusions from the answers of the other members.
-use quorate_core::{HasStarted as _, Lineage, LineageSummary, Relation};
+use quorate_core::{Custody, HasStarted as _, Lineage, LineageSummary, Relation};
 use quorate_proto::{ClusterId, MemberId, etcdserverpb as pb};
 
 use super::{Flags, HistoryMatch, Initial, Others};
@@ -78,8 +78,7 @@ impl<'a> Survey<'a> {
 
     /// Returns true if the member has nothing that a client has written.
     fn is_blank(self) -> bool {
-        let is_blank = |copy: &DataCopy| copy.whole.as_ref().is_some_and(|whole| whole.is_blank);
-        self.copy().is_none_or(is_blank)
+        self.copy().is_none_or(|copy| copy.data().is_blank())
     }
 
     /// Returns the id of the cluster that the files name.
@@ -380,25 +379,6 @@ impl<'a> Survey<'a> {
         })
     }
 
-    /// Returns the relation of this member's whole log to the lineage of another member. It is `Another` only if their
-    /// committed entries conflict, and `Unknown` if either lineage is unavailable.
-    pub(super) fn relation_to(self, answer: &Answer) -> Relation {
-        let Some((copy, summary)) = self.copy().zip(answer.summary.as_ref()) else {
-            return Relation::Unknown;
-        };
-        if copy.summary.history.relation_to(&summary.history) == Relation::Another {
-            return Relation::Another;
-        }
-        let Some(whole) = &copy.whole else {
-            return Relation::Unknown;
-        };
-        match whole.relation_to(&summary.history) {
-            // Only entries that are not known to be committed differ. They may have been acknowledged all the same.
-            Relation::Another => Relation::Unknown,
-            relation => relation,
-        }
-    }
-
     /// Returns true if the committed entries are known to be the beginning of another member's, or the other way round.
     pub(super) fn is_in_line_with(self, answer: &Answer) -> bool {
         let summaries = self.copy().zip(answer.summary.as_ref());
@@ -415,53 +395,26 @@ impl<'a> Survey<'a> {
         })
     }
 
-    /// Compares this member's lineage with that of the cluster, or of the `source` of a repair if there is one. A
-    /// conflict with the cluster takes precedence.
-    pub(super) fn history_match_with(
-        self,
-        source: Option<&Answer>,
-        occasion: Occasion,
-    ) -> HistoryMatch {
-        let cluster_match = self.history_match(occasion);
-        let Some(source) = source else {
-            return cluster_match;
+    /// Compares this member's lineage with that of the cluster. It counts as contained if the cluster has the `needed` part of its data.
+    pub(super) fn history_match(self, occasion: Occasion, needed: Custody) -> HistoryMatch {
+        let Some(copy) = self.copy() else {
+            return HistoryMatch::Contained;
         };
-        if matches!(
-            cluster_match,
-            HistoryMatch::Another | HistoryMatch::Disowned
-        ) {
-            return cluster_match;
-        }
-        match self.relation_to(source) {
-            // The WAL keeps the entries that the source lacks. Without a leader, nobody can confirm the source's state.
-            Relation::Contained | Relation::Ahead if self.has_leader() => HistoryMatch::Contained,
-            _ => HistoryMatch::Unknown,
-        }
-    }
-
-    /// Compares this member's lineage with those of the [`Self::authorities`]. Without a `rival`, a member
-    /// that has no client data always counts as contained.
-    fn history_match(self, occasion: Occasion) -> HistoryMatch {
-        if let Some(copy) = self.copy()
-            && let Some((_, rival)) = self.rival(occasion)
-        {
+        if let Some((_, rival)) = self.rival(occasion) {
             let is_set_aside = self.flags.set_aside == Some(copy.id_against(&rival.history));
-            return if is_set_aside {
-                HistoryMatch::Disowned
-            } else {
-                HistoryMatch::Another
+            return match is_set_aside {
+                true => HistoryMatch::Disowned,
+                false => HistoryMatch::Another,
             };
         }
-        let authorities = self.authorities(occasion);
-        let answers = || authorities.iter().map(|(answer, _)| *answer);
-        if self.is_blank() {
-            HistoryMatch::Contained
-        } else if answers().any(|answer| self.is_apart_from(answer)) {
-            HistoryMatch::Parted
-        } else if answers().any(|answer| self.relation_to(answer) == Relation::Contained) {
-            HistoryMatch::Contained
-        } else {
-            HistoryMatch::Unknown
+        let authorities = self.authorities(occasion).into_iter();
+        match copy
+            .data()
+            .custody_in(authorities.map(|(_, summary)| summary))
+        {
+            Custody::Apart => HistoryMatch::Parted,
+            custody if custody >= needed => HistoryMatch::Contained,
+            _ => HistoryMatch::Unknown,
         }
     }
 
@@ -594,7 +547,7 @@ mod tests {
                 facts: &facts,
                 answers,
             };
-            survey.history_match(Occasion::Dismissal)
+            survey.history_match(Occasion::Dismissal, Custody::All)
         };
 
         let mut unelected = forced(2, 20);
@@ -638,11 +591,11 @@ mod tests {
         let (replies, _) = survey(&answers).replies();
         assert!(matches!(replies[..], [Reply::Silent, Reply::Members(_)]));
         assert_eq!(
-            survey(&answers).history_match(Occasion::Other),
+            survey(&answers).history_match(Occasion::Other, Custody::All),
             HistoryMatch::Parted
         );
         assert_eq!(
-            survey(&answers[1..]).history_match(Occasion::Other),
+            survey(&answers[1..]).history_match(Occasion::Other, Custody::All),
             HistoryMatch::Contained
         );
     }

@@ -4,7 +4,7 @@ use quorate_proto::MemberId;
 use super::{Acquaintance, LineageCheck, Member};
 use crate::actions::LogEvent;
 use crate::condition::IgnoredPeer;
-use crate::history::LineageSummary;
+use crate::history::{Custody, LineageSummary};
 
 impl Member {
     /// Records that a peer which is starting has another lineage, so that the reason of its exit can be reported.
@@ -88,16 +88,16 @@ impl Member {
         }
     }
 
-    /// Describes this member's data and that of a peer, if it is unknown which of the two is the cluster's. Returns `None` if they have
-    /// one lineage, or if no client has written to this member.
+    /// Describes this member's data and that of a peer, if it is unknown which of the two is the cluster's. Returns `None` if the peer
+    /// has all that this member has committed, or if no client has written to this member.
     pub(in crate::member) fn describe_doubt(&self, id: u64) -> Option<String> {
         let state = self.introductions.as_ref()?;
         if self.is_blank() {
             return None;
         }
         let peer_text = match state.peers.get(&id) {
-            Some(peer) if peer.acquaintance == Acquaintance::InLine => return None,
-            Some(peer) if peer.acquaintance == Acquaintance::Unproven => &peer.description,
+            Some(peer) if peer.is_admitted() && peer.custody >= Custody::Committed => return None,
+            Some(peer) if peer.is_admitted() => &peer.description,
             _ => "the lineage is unknown",
         };
         let own_text = self.history_summary().describe(&state.lineage);

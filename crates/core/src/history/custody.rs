@@ -1,0 +1,133 @@
+//! The one answer to the question whether the cluster has all data of a member. A start asks it before it gives up files, and a
+//! running member before it records a loss or leaves files that it has lost.
+//!
+//! Only containment is a yes. A peer that is in line may be behind, and one with a leader may run on an older copy.
+use super::{Lineage, LineageSummary, Relation};
+
+/// The data of a member, as far as its lineage describes it.
+#[derive(Clone, Copy, Debug)]
+pub struct OwnData<'a> {
+    /// The entries that are known to be committed.
+    pub committed: &'a Lineage,
+    /// All entries of its log, any of which may have been acknowledged. `None` if a file cannot be read, and so may have more.
+    pub logged: Option<&'a Lineage>,
+}
+
+/// The part of a member's data that others are proven to have, from the least to the most.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Custody {
+    /// They have committed other entries.
+    Apart,
+    /// They may lack committed entries.
+    #[default]
+    Unproven,
+    /// They have all entries that are known to be committed, and so all that the database has.
+    Committed,
+    /// They have all that clients have written to the member.
+    All,
+}
+
+impl OwnData<'_> {
+    /// Returns true if no client has written to the member, so that it has nothing to lose.
+    #[must_use]
+    pub fn is_blank(self) -> bool {
+        self.logged.is_some_and(|logged| logged.is_blank)
+    }
+
+    /// Returns the part of this data that the committed lineage of a peer contains.
+    #[must_use]
+    pub fn custody_of(self, peer: &Lineage) -> Custody {
+        let is_contained = |own: &Lineage| own.relation_to(peer) == Relation::Contained;
+        match (self.committed.is_in_line_with(peer), self.logged) {
+            _ if self.is_blank() => Custody::All,
+            (Some(false), _) => Custody::Apart,
+            (_, Some(logged)) if is_contained(logged) => Custody::All,
+            (Some(true), Some(_)) if is_contained(self.committed) => Custody::Committed,
+            _ => Custody::Unproven,
+        }
+    }
+
+    /// Returns the part of this data that the cluster has. Only `peers` with a leader speak for it, and none of them may be apart.
+    #[must_use]
+    pub fn custody_in<'s>(self, peers: impl IntoIterator<Item = &'s LineageSummary>) -> Custody {
+        if self.is_blank() {
+            return Custody::All;
+        }
+        let mut best = Custody::Unproven;
+        for peer in peers.into_iter().filter(|peer| peer.has_leader) {
+            match self.custody_of(&peer.history) {
+                Custody::Apart => return Custody::Apart,
+                custody => best = best.max(custody),
+            }
+        }
+        best
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Branch;
+    use super::*;
+
+    /// Returns a lineage with one branch, which has the entries 1 to `last`.
+    fn lineage(id: u64, last: u64) -> Lineage {
+        let branch = Branch {
+            id,
+            first: 1,
+            last,
+            ..Branch::default()
+        };
+        Lineage {
+            branches: vec![branch],
+            index: last,
+            ..Lineage::default()
+        }
+    }
+
+    fn peer(history: Lineage, has_leader: bool) -> LineageSummary {
+        LineageSummary {
+            history,
+            has_leader,
+            ..LineageSummary::default()
+        }
+    }
+
+    #[test]
+    fn only_containment_is_a_yes() {
+        let own = OwnData {
+            committed: &lineage(1, 5),
+            logged: Some(&lineage(1, 7)),
+        };
+        let mut untracked = Lineage::default();
+        untracked.skip_to(9, 1);
+        for (other, custody) in [
+            (lineage(1, 4), Custody::Unproven),
+            (lineage(1, 6), Custody::Committed),
+            (lineage(1, 7), Custody::All),
+            (lineage(2, 9), Custody::Apart),
+            (untracked, Custody::Unproven),
+        ] {
+            assert_eq!(own.custody_of(&other), custody, "{other:?}");
+        }
+        let unreadable = OwnData {
+            logged: None,
+            ..own
+        };
+        assert_eq!(unreadable.custody_of(&lineage(1, 9)), Custody::Unproven);
+    }
+
+    #[test]
+    fn cluster_is_the_peers_with_a_leader() {
+        let own = OwnData {
+            committed: &lineage(1, 5),
+            logged: Some(&lineage(1, 5)),
+        };
+        let leaderless = peer(lineage(1, 9), false);
+        let led = peer(lineage(1, 9), true);
+        let behind = peer(lineage(1, 2), true);
+        let rival = peer(lineage(2, 9), true);
+        assert_eq!(own.custody_in([&leaderless, &behind]), Custody::Unproven);
+        assert_eq!(own.custody_in([&led, &behind]), Custody::All);
+        assert_eq!(own.custody_in([&led, &rival]), Custody::Apart);
+    }
+}

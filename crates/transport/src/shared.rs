@@ -111,9 +111,9 @@ impl Shared {
         threads.get(rank.checked_rem(threads.len())?).cloned()
     }
 
-    /// Reports to the member, only once, that it was removed from the cluster.
-    pub(crate) fn report_removed(&self) {
-        if !self.removed.swap(true, Ordering::Relaxed) {
+    /// Reports the claim of the peer `by` that this member was removed from the cluster. A removal is reported only once.
+    pub(crate) fn report_removed(&self, by: MemberId) {
+        if self.receiver.rejected_by(by) && !self.removed.swap(true, Ordering::Relaxed) {
             tracing::error!("the member has been permanently removed from the cluster");
             self.receiver.removed();
         }

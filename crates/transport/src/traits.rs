@@ -37,6 +37,13 @@ pub trait Receiver: Send + Sync + 'static {
     /// Reports that this member was removed from the cluster. The member must stop.
     fn removed(&self);
 
+    /// Reports each claim of a peer that this member was removed. Returns false if the member judges the claim itself, and needs no
+    /// call of [`Self::removed`].
+    #[doc(hidden)]
+    fn rejected_by(&self, _id: MemberId) -> bool {
+        true
+    }
+
     /// Reports that a member of this cluster has contacted this one, and the peer URLs that it listens on. It may be unknown
     /// here. This is called again for each stream that it opens.
     fn contacted(&self, _id: MemberId, _urls: Vec<String>) {}

@@ -54,6 +54,9 @@ impl Run {
 
     pub(super) fn tick(&mut self, number: u64) -> CheckResult {
         self.check_paths(number)?;
+        if self.hosts[&number].member().is_none() {
+            return Ok(());
+        }
         self.host(number).redial();
         let machine = &self.hosts[&number].machine;
         let now_ms = self.now_ms;
@@ -65,11 +68,12 @@ impl Run {
             .iter()
             .filter(|(id, to)| self.is_peer_at(number, *id, *to));
         let peers = Vec::from_iter(reached.copied());
-        if dialed.iter().any(|(_, to)| self.rejects(*to, number)) {
-            self.handle_removal(number, false)?;
-        }
-        if self.hosts[&number].member().is_none() {
-            return Ok(());
+        for &(id, to) in &dialed {
+            if self.rejects(to, number)
+                && let Some(member) = self.host(number).member_mut()
+            {
+                member.handle_rejection(id);
+            }
         }
         for (_, to) in &peers {
             self.request_list(*to, number)?;
@@ -244,6 +248,7 @@ impl Run {
             long_write,
             list_job,
             introductions,
+            is_rejected,
             unstored_history,
             own_revisions: _,
             skipped_revisions: _,
@@ -290,6 +295,7 @@ impl Run {
         match self.use_disk(number, actions)? {
             Err(why) => self.handle_failure(number, why)?,
             Ok(()) if is_removed => self.handle_removal(number, true)?,
+            Ok(()) if is_rejected => self.handle_removal(number, false)?,
             Ok(()) => {}
         }
         Ok(is_busy)
@@ -347,8 +353,16 @@ impl Run {
     }
 
     fn introduce(&mut self, number: u64, id: MemberId) {
-        let told = self
-            .peer(number, id)
+        // Any member of the cluster responds at that address, whatever its id.
+        let machine = &self.hosts[&number].machine;
+        let to = machine
+            .running
+            .as_ref()
+            .and_then(|running| running.machine_of(id));
+        let to = to.filter(|to| {
+            self.reaches(number, *to) && self.hosts[to].machine.cluster_id == machine.cluster_id
+        });
+        let told = to
             .zip(self.hosts[&number].history_summary())
             .and_then(|(to, own)| {
                 self.host(to).member_mut()?.handle_history_summary(&own);
@@ -383,7 +397,7 @@ impl Run {
     fn handle_removal(&mut self, number: u64, is_applied: bool) -> CheckResult {
         let running = self.hosts[&number].machine.running.as_ref();
         let last = match running.is_some_and(|running| running.is_ready) {
-            true => LastFailure::Dismissed,
+            true => LastFailure::Fatal,
             false => LastFailure::Removed,
         };
         self.exit(number, last, "it was removed", !is_applied)

@@ -168,6 +168,7 @@ impl Machine {
                     long_write,
                     list_job,
                     introductions: _,
+                    is_rejected: _,
                     unstored_history: _,
                     own_revisions: _,
                     skipped_revisions: _,

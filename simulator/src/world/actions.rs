@@ -22,6 +22,8 @@ impl World {
                 long_write,
                 list_job,
                 introductions,
+                // This world has one cluster, so its members believe each rejection.
+                is_rejected: _,
                 unstored_history,
                 own_revisions,
                 skipped_revisions,

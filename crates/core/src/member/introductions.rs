@@ -23,6 +23,7 @@ use crate::actions::{FailureKind, LogEvent};
 use crate::history::{Custody, Lineage, LineageSummary, Moment, OwnData, Step};
 
 mod outsiders;
+mod rejections;
 
 /// Time for a peer to be introduced, in milliseconds.
 const PATIENCE_MS: u64 = 5_000;
@@ -63,6 +64,8 @@ struct Peer {
     was_admitted: bool,
     /// True if it must be asked although its messages may pass.
     is_stale: bool,
+    /// True if it has claimed that this member was removed, and has not responded since.
+    has_rejected: bool,
     /// True while it is asked.
     is_asked: bool,
     /// Time at which it was last asked.
@@ -194,17 +197,21 @@ impl Member {
         peer.is_asked = false;
         // A valid summary resets this in `handle_history_summary`.
         peer.is_down = !matches!(introduction, Introduction::Untold);
-        match introduction {
+        let has_rejected = std::mem::take(&mut peer.has_rejected);
+        match &introduction {
             // The summary counts only if it is from the expected member, because its address may lead to another one by
             // now.
             Introduction::Told(summary) if summary.member_id == id.0 && summary.is_running => {
-                self.handle_history_summary(&summary);
+                self.handle_history_summary(summary);
             }
             Introduction::Untold => peer.acquaintance = Acquaintance::Untold,
             Introduction::Told(_) | Introduction::Failed => match peer.acquaintance {
                 Acquaintance::Foreign(_) => peer.acquaintance = Acquaintance::Foreign(None),
                 _ => peer.is_stale = true,
             },
+        }
+        if has_rejected {
+            self.judge_rejection(id.0, &introduction);
         }
     }
 

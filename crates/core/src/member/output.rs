@@ -19,6 +19,8 @@ pub struct Output {
     pub list_job: Option<ListJob>,
     /// Peers to send [`Member::history_summary`] to. Report each result with [`Member::handle_introduction`].
     pub introductions: Vec<MemberId>,
+    /// True if the member must exit, because it believes a claim that was passed to [`Member::handle_rejection`].
+    pub is_rejected: bool,
     /// Lineage to store for the next start. It need not be durable at once.
     pub unstored_history: Option<Lineage>,
     /// New revisions of this member's requests, in ascending order.
@@ -47,6 +49,7 @@ impl Member {
             long_write: self.take_long_write(),
             list_job: self.callers.list_jobs.start_next(&self.stores.lessor),
             introductions: self.take_introductions(),
+            is_rejected: std::mem::take(&mut self.pending_removals.is_rejected),
             unstored_history: self.take_unstored_lineage(),
             own_revisions,
             skipped_revisions,

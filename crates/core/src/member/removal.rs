@@ -33,6 +33,8 @@ pub(super) struct PendingRemovals {
     /// is synced, nothing is applied.
     unsynced: Option<(u64, u64)>,
     own: Option<SelfRemoval>,
+    /// True if this member believes a peer that it was removed, and has not told its driver yet.
+    pub(super) is_rejected: bool,
 }
 
 /// Removal of this leader, which the next leader must write to its log.

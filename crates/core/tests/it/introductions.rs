@@ -240,6 +240,43 @@ fn only_a_member_without_writes_gives_way_at_once() {
 }
 
 #[test]
+fn member_with_a_leader_believes_no_stranger_that_has_removed_it() {
+    let text =
+        r#"{"branches":[{"id":1,"first":1,"last":1},{"id":9,"first":2,"last":2}],"index":2}"#;
+    let forced: Lineage = serde_json::from_str(text).unwrap();
+    let text = r#"{"branches":[{"id":1,"term":1,"first":1,"last":2}],"index":2,"term":1}"#;
+    let own: Lineage = serde_json::from_str(text).unwrap();
+    for (has_leader, claimant, its_leader, is_believed) in [
+        (true, Some(history(2, false)), true, false),
+        (true, Some(history(2, false)), false, false),
+        (true, Some(migrated()), false, false),
+        (true, Some(forced.clone()), false, false),
+        (true, Some(forced), true, true),
+        (true, None, false, true),
+        (false, Some(history(2, false)), false, false),
+        (false, Some(history(2, false)), true, true),
+        (false, Some(own.clone()), false, true),
+    ] {
+        let mut member = stranger(own.clone());
+        hear(&mut member, own.clone());
+        assert!(!has_leader || responds(&mut member));
+        member.handle_rejection(MemberId(OTHER));
+        let output = member.take_output();
+        assert!(!output.is_rejected && output.introductions == [MemberId(OTHER)]);
+        let response = claimant.clone().map(|history| LineageSummary {
+            history,
+            is_running: true,
+            has_leader: its_leader,
+            ..LineageSummary::default()
+        });
+        let response = response.map_or(Introduction::Untold, Introduction::Told);
+        member.handle_introduction(MemberId(OTHER), response);
+        let case = (has_leader, claimant, its_leader);
+        assert_eq!(member.take_output().is_rejected, is_believed, "{case:?}");
+    }
+}
+
+#[test]
 fn member_that_expects_a_leader_stops_unless_it_has_had_one() {
     for (has_leader, failure) in [(true, None), (false, Some(FailureKind::NoLeader))] {
         let mut member = stranger_with(MemberOptions {

@@ -43,8 +43,11 @@ impl Receiver for PeerMessageHandler {
         self.queue.push(Event::SnapshotSent { id, ok });
     }
 
-    fn removed(&self) {
-        self.queue.push(Event::Removed);
+    fn removed(&self) {}
+
+    fn rejected_by(&self, id: MemberId) -> bool {
+        self.queue.push_rejection(id);
+        false
     }
 
     fn contacted(&self, id: MemberId, urls: Vec<String>) {

@@ -42,8 +42,8 @@ pub(crate) enum Event {
     Unreachable(MemberId),
     /// The process of this member has ended.
     Gone(MemberId),
-    /// Another member reports that this one was removed from the cluster.
-    Removed,
+    /// This peer claims that the member was removed from the cluster.
+    Rejected(MemberId),
     /// Versions of the other members; `None` for a member that did not respond.
     MemberVersions(Vec<(MemberId, Option<String>)>),
     /// Quotas and conditions of the other Quorate members; `None` for a member that did not respond.

@@ -280,6 +280,14 @@ impl Queue {
         );
     }
 
+    /// Reports in the same way that a peer claims to have removed this member.
+    pub(crate) fn push_rejection(&self, id: MemberId) {
+        self.push_report(
+            Event::Rejected(id),
+            |e| matches!(e, Event::Rejected(other) if *other == id),
+        );
+    }
+
     /// Queues `report` for the raft thread, unless a queued event `is_same`, or the queue has `MAX_REPORTS` events.
     fn push_report(&self, report: Event, is_same: impl Fn(&Event) -> bool) {
         let mut inbox = self.shared.inbox.lock();

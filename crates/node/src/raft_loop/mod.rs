@@ -346,9 +346,7 @@ impl<O: ReplySink> RaftLoop<O> {
                 let old = self.member.handle_installed(*stores);
                 self.snapshot_receiver.finish_install(old);
             }
-            Event::Removed => {
-                self.rejected_at_ms.get_or_insert(self.clock.now_ms());
-            }
+            Event::Rejected(id) => self.member.handle_rejection(id),
             Event::LogDamaged => {
                 // Start a new segment and take a snapshot, so that the damaged segment can be released.
                 self.disk_threads.wal.send(WalCommand::Cut);

@@ -23,6 +23,7 @@ impl<O: ReplySink> RaftLoop<O> {
                 long_write,
                 list_job,
                 introductions,
+                is_rejected,
                 unstored_history,
                 own_revisions,
                 skipped_revisions,
@@ -44,6 +45,10 @@ impl<O: ReplySink> RaftLoop<O> {
                 self.snapshot_receiver.install(install.index, key_index);
             }
             self.peers.handshakes.send(&self.member, introductions);
+            if is_rejected && self.rejected_at_ms.is_none() {
+                tracing::error!("the member has been permanently removed from the cluster");
+                self.rejected_at_ms = Some(self.clock.now_ms());
+            }
             if let Some(lineage) = unstored_history {
                 self.peers.handshakes.store_later(lineage);
             }

@@ -5,6 +5,7 @@ use quorate_core::ReplySink;
 
 use super::RaftLoop;
 use crate::error::{ExitReason, Failure};
+use crate::start::UNVERIFIED_REMOVAL;
 
 impl<O: ReplySink> RaftLoop<O> {
     /// Stops the member, the transport and the disk threads, and flushes the backend after a requested stop. Returns
@@ -36,6 +37,11 @@ impl<O: ReplySink> RaftLoop<O> {
         }
         if let ExitReason::Fatal(Failure::Member(FailureKind::DataLost, evidence)) = &exit_reason {
             self.peers.handshakes.store_loss(evidence);
+        }
+        // An applied removal proves that a quorum has this member's log. A member that has not served yet asks its peers.
+        let has_served = self.on_ready.is_none();
+        if matches!(exit_reason, ExitReason::Removed) && self.removed_ms.is_none() && has_served {
+            tracing::warn!("{UNVERIFIED_REMOVAL}");
         }
         self.member.stop();
         self.perform_all(true);

@@ -45,6 +45,7 @@ pub use check::{Check, check};
 pub use flags::{FirstState, Flags};
 pub use machine::StartMachine;
 use planner::Planner;
+pub(crate) use planner::UNVERIFIED_REMOVAL;
 pub use planner::{Decision, Now, VoterReply};
 pub use rejoin::Admission;
 pub use repair::RepairError;

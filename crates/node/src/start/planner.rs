@@ -5,7 +5,7 @@ use quorate_core::{Custody, LineageSummary};
 use quorate_proto::{ClusterId, MemberId};
 
 use super::applicant::Applicant;
-use super::survey::{Occasion, Survey};
+use super::survey::Survey;
 use super::{
     Absence, Answer, Flags, Force, HistoryMatch, Initial, LastFailure, Others, Place, Plan, Rejoin,
     Repair, Shadowing, Situation, decide, founding, refusal,
@@ -38,7 +38,8 @@ const UNRECORDED_MOVE: &str = "the other members have not recorded their new pee
 const UNLISTED: &str =
     "the running cluster does not list this member; it will exit if it has been removed";
 
-const UNVERIFIED_REMOVAL: &str = "cannot verify that the cluster has all writes of this member; if another member was started \
+/// Warning of a member that exits because of a removal.
+pub(crate) const UNVERIFIED_REMOVAL: &str = "cannot verify that the cluster has all writes of this member; if another member was started \
     with --force-new-cluster, keep this data directory, because it may have newer data";
 
 /// The time of a decision, in milliseconds.
@@ -334,16 +335,10 @@ impl Planner {
         self.applicant(flags, facts).request(0, note.as_ref())
     }
 
-    /// Returns the occasion on which the member compares its lineage with those of its peers.
-    fn occasion(&self, flags: &Flags, facts: &Facts) -> Occasion {
+    /// Returns true if nothing has failed, and no flag chooses between lineages.
+    fn is_first_attempt(&self, flags: &Flags, facts: &Facts) -> bool {
         let chooses_lineage = self.is_named(flags, facts) || flags.set_aside.is_some();
-        match self.last {
-            LastFailure::Dismissed => Occasion::Dismissal,
-            LastFailure::Nothing if facts.loss.is_none() && !chooses_lineage => {
-                Occasion::FirstAttempt
-            }
-            _ => Occasion::Other,
-        }
+        self.last == LastFailure::Nothing && facts.loss.is_none() && !chooses_lineage
     }
 
     /// Sums up the flags, the files, the last failure and the peers' answers as a [`Situation`], looks up its plan in
@@ -371,9 +366,9 @@ impl Planner {
             flags,
             facts,
             answers: answers.unwrap_or_default(),
+            is_first_attempt: self.is_first_attempt(flags, facts),
         };
         let is_named = self.is_named(flags, facts);
-        let occasion = self.occasion(flags, facts);
         let (place, voters, wait_reason) = self.place(survey, waited_ms);
         let (repair, source) = self.repair(survey, waited_ms, now);
         // A repair gives up only the database. The WAL keeps the entries that may not be committed.
@@ -393,7 +388,7 @@ impl Planner {
             repair,
             rejoin: Rejoin::of(flags, facts, now.unix_ms),
             others: answers.map_or(Others::Unasked, |_| survey.others()),
-            history_match: survey.history_match(occasion, needed_custody),
+            history_match: survey.history_match(needed_custody),
             place,
             shadow: Shadowing::of(flags, facts),
         };
@@ -403,7 +398,7 @@ impl Planner {
             && !situation.needs_repair()
             && situation.force != Force::Listening;
         let detail = match row.plan {
-            Plan::Refuse(why) => refusal::describe(why, survey, occasion),
+            Plan::Refuse(why) => refusal::describe(why, survey),
             Plan::Exit if is_about_place && !flags.rejoins => "--rejoin is not set".to_owned(),
             Plan::Wait if !situation.needs_repair() && survey.lacks_survivor_address() => {
                 UNKNOWN_SURVIVOR.to_owned()

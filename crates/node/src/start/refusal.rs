@@ -2,15 +2,14 @@
 use quorate_core::LineageSummary;
 
 use super::Refusal;
-use super::survey::{Occasion, Survey};
+use super::survey::Survey;
 use crate::data_dir::{Content, REPLACED_FILE, notes};
 
 /// Returns the error message for a refused start. It is empty for invalid flags, whose message the caller has.
-/// The `occasion` affects which peer counts as the [`Survey::rival`].
-pub(super) fn describe(refusal: Refusal, survey: Survey<'_>, occasion: Occasion) -> String {
+pub(super) fn describe(refusal: Refusal, survey: Survey<'_>) -> String {
     let Survey { flags, facts, .. } = survey;
     match refusal {
-        Refusal::AnotherHistory => describe_both_lineages(survey, occasion).unwrap_or_default(),
+        Refusal::AnotherHistory => describe_both_lineages(survey).unwrap_or_default(),
         Refusal::Behind => {
             let (urls, index) = match survey.ahead() {
                 Some((answer, summary)) => (answer.urls.join(","), summary.history.index),
@@ -73,9 +72,9 @@ pub(super) fn describe(refusal: Refusal, survey: Survey<'_>, occasion: Occasion)
 
 /// Describes this member's lineage and its cluster's, with the flags that keep either one. Returns `None` if they do
 /// not conflict.
-fn describe_both_lineages(survey: Survey<'_>, occasion: Occasion) -> Option<String> {
+fn describe_both_lineages(survey: Survey<'_>) -> Option<String> {
     let copy = survey.facts.copy.as_ref()?;
-    let (answer, rival) = survey.rival(occasion)?;
+    let (answer, rival) = survey.rival()?;
     let own = &LineageSummary {
         history: copy.longest().clone(),
         ..copy.summary.clone()

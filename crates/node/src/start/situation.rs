@@ -62,8 +62,6 @@ pub enum LastFailure {
     OtherHistory,
     /// It was told of its removal before it served.
     Removed,
-    /// It was told of its removal while it served.
-    Dismissed,
     /// It is named by `--survivor`, and the majority that it has found has elected nobody.
     NoLeader,
 }

@@ -179,8 +179,7 @@ impl Starter {
             }
             // The files may belong to an earlier ID of this member, so it may still be able to rejoin.
             ExitReason::Removed if !has_served => LastFailure::Removed,
-            ExitReason::Removed => LastFailure::Dismissed,
-            ExitReason::Stopped => LastFailure::Fatal,
+            ExitReason::Removed | ExitReason::Stopped => LastFailure::Fatal,
         };
         let members = handles.view.members();
         self.fail(
@@ -248,11 +247,7 @@ impl Round<'_> {
                 .inspect_err(|error| tracing::error!(%error, "bootstrap failed"))
                 .map_err(Stop::Start)?;
             self.log(&decision);
-            // A member that was removed while serving is about to exit anyway. It ignores a stop request, so that it
-            // can still report why.
-            let is_ending = self.starter.machine.last_failure() == LastFailure::Dismissed;
-            let may_continue = self.host.announce(decision.plan, decision.reason);
-            if !may_continue && !is_ending {
+            if !self.host.announce(decision.plan, decision.reason) {
                 return Err(Stop::Exit(ExitReason::Stopped));
             }
             match self.perform(&decision, step) {

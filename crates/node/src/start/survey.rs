@@ -22,23 +22,14 @@ pub struct Answer {
     pub summary: Option<LineageSummary>,
 }
 
-/// Occasion on which a member compares its lineage with those of its peers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Occasion {
-    /// An ordinary first attempt to start: nothing has failed, and no flag chooses between lineages.
-    FirstAttempt,
-    /// A peer has told the member of its removal while it served.
-    Dismissal,
-    /// Any other attempt to start.
-    Other,
-}
-
 /// The answers, beside the flags and the facts.
 #[derive(Clone, Copy)]
 pub(super) struct Survey<'a> {
     pub(super) flags: &'a Flags,
     pub(super) facts: &'a Facts,
     pub(super) answers: &'a [Answer],
+    /// True if nothing has failed, and no flag chooses between lineages.
+    pub(super) is_first_attempt: bool,
 }
 
 impl Answer {
@@ -336,26 +327,11 @@ impl<'a> Survey<'a> {
         })
     }
 
-    /// Returns the peers whose lineage counts as that of the cluster. Normally these are the peers that have a leader.
+    /// Returns a peer that has a leader and another lineage, unless such a peer has this member's lineage.
     ///
-    /// After a dismissal they are the peers that no longer list this member. A forced member dismisses its former peers
-    /// before it has elected itself, and those that it has not reached yet still have their old leader.
-    fn authorities(self, occasion: Occasion) -> Vec<(&'a Answer, &'a LineageSummary)> {
-        if occasion != Occasion::Dismissal {
-            return self.led().collect();
-        }
-        let own_id = self.copy().map_or(0, |copy| copy.summary.member_id);
-        self.running()
-            .filter(|answer| answer.member(own_id).is_none())
-            .filter_map(|answer| Some((answer, answer.summary.as_ref()?)))
-            .collect()
-    }
-
-    /// Returns one of the [`Self::authorities`] that has another lineage, unless one of them has this member's lineage.
-    ///
-    /// A first attempt ignores a single-member cluster that has been bootstrapped again without its data. This member
-    /// may still find a quorum of its own.
-    pub(super) fn rival(self, occasion: Occasion) -> Option<(&'a Answer, &'a LineageSummary)> {
+    /// An ordinary first attempt to start ignores a single-member cluster that has been bootstrapped again without its data. This
+    /// member may still find a quorum of its own.
+    pub(super) fn rival(self) -> Option<(&'a Answer, &'a LineageSummary)> {
         let copy = self.copy()?;
         let committed = &copy.summary.history;
         // The first write of a lineage may not be known as committed yet, so the whole log is compared too.
@@ -368,14 +344,12 @@ impl<'a> Survey<'a> {
                 && !other.shares_a_branch(committed)
                 && answer.list().is_some_and(|list| list.members.len() == 1)
         };
-        let authorities = self.authorities(occasion);
-        let mut answers = authorities.iter().map(|(answer, _)| answer);
-        if answers.any(|answer| self.is_in_line_with(answer)) {
+        if self.has_own_leader() {
             return None;
         }
-        let is_first = occasion == Occasion::FirstAttempt;
-        authorities.into_iter().find(|(answer, summary)| {
-            is_another(&summary.history) && !(is_first && has_begun_alone(answer, &summary.history))
+        self.led().find(|(answer, summary)| {
+            let is_ignored = self.is_first_attempt && has_begun_alone(answer, &summary.history);
+            is_another(&summary.history) && !is_ignored
         })
     }
 
@@ -396,21 +370,20 @@ impl<'a> Survey<'a> {
     }
 
     /// Compares this member's lineage with that of the cluster. It counts as contained if the cluster has the `needed` part of its data.
-    pub(super) fn history_match(self, occasion: Occasion, needed: Custody) -> HistoryMatch {
+    pub(super) fn history_match(self, needed: Custody) -> HistoryMatch {
         let Some(copy) = self.copy() else {
             return HistoryMatch::Contained;
         };
-        if let Some((_, rival)) = self.rival(occasion) {
+        if let Some((_, rival)) = self.rival() {
             let is_set_aside = self.flags.set_aside == Some(copy.id_against(&rival.history));
             return match is_set_aside {
                 true => HistoryMatch::Disowned,
                 false => HistoryMatch::Another,
             };
         }
-        let authorities = self.authorities(occasion).into_iter();
         match copy
             .data()
-            .custody_in(authorities.map(|(_, summary)| summary))
+            .custody_in(self.led().map(|(_, summary)| summary))
         {
             Custody::Apart => HistoryMatch::Parted,
             custody if custody >= needed => HistoryMatch::Contained,
@@ -521,6 +494,7 @@ mod tests {
                 flags,
                 facts,
                 answers,
+                is_first_attempt: true,
             }
             .lacks_survivor_address()
         };
@@ -528,44 +502,6 @@ mod tests {
         assert!(!lacks("m1 m2 m3", Initial::Existing, &[]));
         assert!(!lacks("m2", Initial::Join, &[]));
         assert!(!lacks("m1 m2", Initial::Existing, &[forced(1, 10)]));
-    }
-
-    #[test]
-    fn dismissed_member_compares_itself_with_the_peers_that_removed_it() {
-        let copy = DataCopy {
-            summary: summary(1, 10),
-            whole: Some(summary(1, 10).history),
-            ..DataCopy::default()
-        };
-        let facts = Facts {
-            copy: Some(copy),
-            ..Facts::default()
-        };
-        let history_match = |answers: &[Answer]| {
-            let survey = Survey {
-                flags: &Flags::default(),
-                facts: &facts,
-                answers,
-            };
-            survey.history_match(Occasion::Dismissal, Custody::All)
-        };
-
-        let mut unelected = forced(2, 20);
-        unelected.summary.as_mut().unwrap().has_leader = false;
-        assert_eq!(history_match(&[unelected]), HistoryMatch::Another);
-
-        // This peer still lists member 1, and has a leader with its lineage.
-        let not_yet_dismissed = Answer {
-            summary: Some(summary(3, 10)),
-            ..forced(1, 10)
-        };
-        let answers = [forced(2, 20), not_yet_dismissed];
-        assert_eq!(history_match(&answers), HistoryMatch::Another);
-        assert_eq!(history_match(&answers[1..]), HistoryMatch::Unknown);
-
-        let answers = [forced(2, 20), forced(3, 10)];
-        assert_eq!(history_match(&answers), HistoryMatch::Parted);
-        assert_eq!(history_match(&answers[1..]), HistoryMatch::Contained);
     }
 
     #[test]
@@ -586,16 +522,17 @@ mod tests {
             flags: &flags,
             facts: &facts,
             answers,
+            is_first_attempt: false,
         };
         let answers = [forced(2, 20), forced(3, 10)];
         let (replies, _) = survey(&answers).replies();
         assert!(matches!(replies[..], [Reply::Silent, Reply::Members(_)]));
         assert_eq!(
-            survey(&answers).history_match(Occasion::Other, Custody::All),
+            survey(&answers).history_match(Custody::All),
             HistoryMatch::Parted
         );
         assert_eq!(
-            survey(&answers[1..]).history_match(Occasion::Other, Custody::All),
+            survey(&answers[1..]).history_match(Custody::All),
             HistoryMatch::Contained
         );
     }

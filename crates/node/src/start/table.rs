@@ -163,10 +163,6 @@ static LOCAL: &[Row] = &[
 static HISTORY: &[Row] = &[
     row(|s| s.others == Others::Unasked, Plan::Ask,
         "the other members have not been queried yet"),
-    row(|s| s.last == LastFailure::Dismissed && matches!(s.history_match, HistoryMatch::Another | HistoryMatch::Disowned), Plan::Refuse(Refusal::AnotherHistory),
-        "a cluster with a different lineage removed the member while it was serving"),
-    row(|s| s.last == LastFailure::Dismissed, Plan::Leave,
-        "the member was removed while it was serving"),
 
     row(|s| s.force == Force::Behind && s.has_data(), Plan::Refuse(Refusal::Behind),
         "this member is the survivor, but another member has more data"),

@@ -113,7 +113,7 @@ async fn post(shared: &Shared, peer: &PeerState, message: &Message) -> Result<us
     };
     let url = peer.picker.pick();
     let posted = match shared.pool.call(&url, &call).await {
-        Ok(reply) => check_response(shared, &reply, MemberId(message.from())),
+        Ok(reply) => check_response(shared, peer, &reply, MemberId(message.from())),
         Err(error) => Err(error),
     };
     if posted.is_err() {
@@ -130,6 +130,7 @@ async fn post(shared: &Shared, peer: &PeerState, message: &Message) -> Result<us
 /// forwarded the message of a removed member to the leader.
 pub(crate) fn check_response(
     shared: &Shared,
+    peer: &PeerState,
     reply: &PeerResponse,
     author: MemberId,
 ) -> Result<(), Error> {
@@ -144,7 +145,7 @@ pub(crate) fn check_response(
                 && !names_other_cluster
                 && reply.text().contains("from removed member") =>
         {
-            shared.report_removed();
+            shared.report_removed(peer.id);
             Err(Error::Removed)
         }
         _ => Err(parse_rejection(reply)),

@@ -261,7 +261,7 @@ async fn post(
         headers: parts.headers,
         body,
     };
-    check_response(shared, &reply, shared.identity.member_id)?;
+    check_response(shared, peer, &reply, shared.identity.member_id)?;
     let bytes = head_bytes + bytes_read.load(Ordering::Relaxed);
     Ok(SentSnapshot { form, bytes })
 }

@@ -217,7 +217,7 @@ async fn request_stream(
             })
         }
         StatusCode::GONE if !names_other_cluster => {
-            shared.report_removed();
+            shared.report_removed(peer.id);
             Err(Error::Removed)
         }
         StatusCode::NOT_FOUND => Err(Error::UnknownSender),

@@ -217,7 +217,7 @@ fn forced_member_makes_no_majority_give_up_newer_data() {
     for n in [1, 2] {
         let (code, log) = site.wait_exit(n);
         assert!(
-            code == Some(1) && log.contains("holds another history"),
+            code == Some(0) && log.contains("keep this data directory"),
             "{log}"
         );
     }

@@ -19,21 +19,27 @@ impl Member {
         {
             return;
         }
-        let Some(peer) = state.peer(summary.member_id, members) else {
+        // A running process with this id may be connected, and its state must not be overwritten.
+        let peer = state.peer(summary.member_id, members);
+        if peer.is_some_and(|peer| peer.link_ms.is_none()) {
+            self.note_foreign_peer(summary.member_id, summary);
+        }
+    }
+
+    /// Reports that the process in the place of the known peer `id` has another lineage.
+    pub(super) fn note_foreign_peer(&mut self, id: u64, summary: &LineageSummary) {
+        let state = self.introductions.as_mut();
+        let Some(peer) = state.and_then(|state| state.peers.get_mut(&id)) else {
             return;
         };
-        // A running process with this id is connected, and its state must not be overwritten.
-        if peer.link_ms.is_some() {
-            return;
-        }
         if !matches!(peer.acquaintance, Acquaintance::Foreign(_)) {
-            self.actions.notices.push(LogEvent::ForeignPeer {
-                id: summary.member_id,
-                revision: summary.revision,
-            });
+            let revision = summary.revision;
+            self.actions
+                .notices
+                .push(LogEvent::ForeignPeer { id, revision });
         }
         peer.acquaintance = Acquaintance::Foreign(None);
-        peer.is_down = true;
+        peer.is_down = !summary.is_running;
         peer.set_url(&summary.peer_url);
     }
 

@@ -75,16 +75,15 @@ impl Round<'_> {
                 // The refusal prints a revision that has just been corrected, so decide again to get the new message.
                 Step::Refuse(_) if machine.complete_revision(dir, decision.plan) => Step::Poll,
                 Step::Refuse(error) => return Err(error),
-                Step::Exit => return Ok(Some(Err(self.exit(&decision.detail)))),
+                Step::Exit => return Ok(Some(Err(self.exit(decision)))),
             };
         }
     }
 
-    /// Returns the last failure as the reason to exit. Logs `detail` as the reason against a rejoin, unless it is
-    /// empty.
-    fn exit(&mut self, detail: &str) -> Stop {
-        if !detail.is_empty() {
-            tracing::error!(reason = detail, "this member cannot rejoin");
+    /// Returns the last failure as the reason to exit. Logs the reason against a rejoin, if the decision has one.
+    fn exit(&mut self, decision: &Decision) -> Stop {
+        if decision.plan == Plan::Exit && !decision.detail.is_empty() {
+            tracing::error!(reason = decision.detail, "this member cannot rejoin");
         }
         let cause = self.starter.cause.take();
         cause.unwrap_or(Stop::Exit(ExitReason::Fatal(Failure::Panic)))

@@ -1,0 +1,57 @@
+//! Peers that reject this member because they have removed its id.
+//!
+//! A stale volume of an earlier cluster may have removed the same ids. So the peer is asked for its lineage summary first. A
+//! *stranger* has another lineage, and no branch in common with this one. A forced member is no stranger, and stops its former peers
+//! as it does in etcd.
+//!
+//! | this member | believes a peer that |
+//! |---|---|
+//! | has a leader | has one too, and is no stranger |
+//! | has none | has one, or is no stranger, or does not respond |
+//! | either | sends no lineage summary |
+use quorate_proto::MemberId;
+
+use super::{Introduction, Member};
+use crate::history::LineageSummary;
+
+#[doc(hidden)]
+impl Member {
+    /// Handles a peer's claim that this member was removed. If it is believed, [`Output::is_rejected`](crate::Output::is_rejected)
+    /// follows. The peer repeats the claim.
+    pub fn handle_rejection(&mut self, from: MemberId) {
+        let cluster = &self.stores.cluster;
+        if !cluster.is_removed(self.config.member_id.0)
+            && let Some(state) = &mut self.introductions
+            && let Some(peer) = state.peer(from.0, cluster.members().count())
+        {
+            peer.has_rejected = true;
+            state.ask(from.0, self.now_ms, self.config.tick_ms);
+        } else {
+            self.pending_removals.is_rejected = true;
+        }
+    }
+}
+
+impl Member {
+    /// Judges the rejection by the peer `id`, which has responded with `introduction`.
+    pub(super) fn judge_rejection(&mut self, id: u64, introduction: &Introduction) {
+        let has_leader = self.has_live_leader();
+        let is_believed = match introduction {
+            Introduction::Untold => true,
+            Introduction::Failed => !has_leader,
+            Introduction::Told(summary) if self.is_stranger(summary) => {
+                self.note_foreign_peer(id, summary);
+                summary.has_leader && !has_leader
+            }
+            Introduction::Told(summary) => summary.has_leader || !has_leader,
+        };
+        self.pending_removals.is_rejected |= is_believed;
+    }
+
+    fn is_stranger(&self, summary: &LineageSummary) -> bool {
+        self.introductions.as_ref().is_some_and(|state| {
+            let is_apart = state.lineage.is_in_line_with(&summary.history) == Some(false);
+            is_apart && !state.lineage.shares_a_branch(&summary.history)
+        })
+    }
+}

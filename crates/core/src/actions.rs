@@ -72,7 +72,7 @@ pub enum FailureKind {
     NoLeader,
     /// The database cannot be read any more.
     Unreadable,
-    /// A path no longer leads to the member's files, and the cluster works without it.
+    /// A path no longer leads to the member's files, and it leaves them for a rejoin, because the cluster has all their data.
     LostFiles,
     /// A committed entry cannot be applied.
     Apply,

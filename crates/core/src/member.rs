@@ -142,6 +142,8 @@ pub struct Member {
     resent_probes: probes::ResentProbes,
     data_loss: DataLossDetector,
     suspension: Option<suspension::Suspension>,
+    /// See [`MemberOptions::rejoins`].
+    rejoins: bool,
     /// `None` if the driver exchanges no lineage summaries.
     introductions: Option<Introductions>,
     /// Time at which the member stops unless it has had a leader.
@@ -310,6 +312,7 @@ impl Member {
             actions: Actions::default(),
             request_timer: metrics::RequestTimer::default(),
             suspension: None,
+            rejoins: false,
             failure: None,
         };
         member.start_with(options);
@@ -412,10 +415,8 @@ impl Member {
     /// response may be among the messages that are not processed yet.
     pub fn handle_tick(&mut self, now_ms: u64) {
         self.handle_time(now_ms);
-        // A suspended member has lost the path to its files. It does not tick raft, and only ends requests and flushes.
         if self.is_suspended() {
-            self.expire_callers();
-            return self.flush_when_due();
+            return self.tick_suspended();
         }
         // Checks that may stop this member: an unreadable database, evidence of lost data, or no leader in time.
         self.fail_if_database_unreadable();

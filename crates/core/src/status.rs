@@ -78,6 +78,7 @@ struct StatusDetails {
     unreached: Vec<MemberId>,
     ignored_peers: Vec<crate::IgnoredPeer>,
     suspension: Option<String>,
+    is_data_kept: bool,
     cluster_version: Arc<str>,
     storage_version: Arc<str>,
     downgrade: Option<Arc<str>>,

@@ -96,19 +96,13 @@ impl Run {
         }
     }
 
-    /// Ends a running member. One whose files are lost keeps running instead, if the exit `may_wait`.
-    pub(super) fn exit(
-        &mut self,
-        number: u64,
-        last: LastFailure,
-        why: &str,
-        may_wait: bool,
-    ) -> CheckResult {
+    /// Ends a running member. One whose files are lost keeps running instead, unless it leaves them for a rejoin.
+    pub(super) fn exit(&mut self, number: u64, last: LastFailure, why: &str) -> CheckResult {
         let host = self.host(number);
         if host.loss.is_none() {
             return self.fail(number, last, why);
         }
-        if may_wait {
+        if last != LastFailure::LostFiles {
             if host.postponed_exit.is_none() {
                 host.postponed_exit = Some((last, why.to_owned()));
                 self.suspend(number);
@@ -117,7 +111,7 @@ impl Run {
         }
         let held = self.held_by(number, Entries::All);
         self.coverage.hit("member gave up its lost files");
-        self.fail(number, LastFailure::Fatal, why)?;
+        self.fail(number, last, why)?;
         self.check_kept(number, &held, why)
     }
 }

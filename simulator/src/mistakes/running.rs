@@ -294,8 +294,7 @@ impl Run {
         let is_removed = actions.removed;
         match self.use_disk(number, actions)? {
             Err(why) => self.handle_failure(number, why)?,
-            Ok(()) if is_removed => self.handle_removal(number, true)?,
-            Ok(()) if is_rejected => self.handle_removal(number, false)?,
+            Ok(()) if is_removed || is_rejected => self.handle_removal(number)?,
             Ok(()) => {}
         }
         Ok(is_busy)
@@ -390,17 +389,16 @@ impl Run {
             Failure::Member(kind, why.clone())
         });
         let last = LastFailure::of_failure(&failure, false, true);
-        let may_wait = kind != Some(FailureKind::LostFiles);
-        self.exit(number, last, &why, may_wait)
+        self.exit(number, last, &why)
     }
 
-    fn handle_removal(&mut self, number: u64, is_applied: bool) -> CheckResult {
+    fn handle_removal(&mut self, number: u64) -> CheckResult {
         let running = self.hosts[&number].machine.running.as_ref();
         let last = match running.is_some_and(|running| running.is_ready) {
             true => LastFailure::Fatal,
             false => LastFailure::Removed,
         };
-        self.exit(number, last, "it was removed", !is_applied)
+        self.exit(number, last, "it was removed")
     }
 
     /// Returns the host of the leader that a member follows, which may be its own.
@@ -452,7 +450,7 @@ impl Run {
             let [own, its] = [number, leader]
                 .map(|n| self.hosts[&n].member().map(|m| m.history_summary().history));
             let why = format!("its state differs; it has {own:?}, and m{leader} has {its:?}");
-            self.exit(number, LastFailure::Divergence, &why, true)?;
+            self.exit(number, LastFailure::Divergence, &why)?;
         }
         Ok(())
     }

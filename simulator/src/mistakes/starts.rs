@@ -385,6 +385,7 @@ impl Run {
         let cluster_id = opened.cluster_id;
         host.machine.member_id = id;
         host.machine.cluster_id = cluster_id;
+        host.machine.rejoins = host.flags.rejoins;
         let remotes = match start {
             Start::Join { members, .. } => members,
             Start::Restart | Start::Found { .. } => Vec::new(),

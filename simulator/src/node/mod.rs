@@ -118,6 +118,8 @@ pub struct Machine {
     pub(crate) images_received: u64,
     /// Responses of its process while that decides how to start.
     pub(crate) shown: Option<Shown>,
+    /// True if its member leaves lost files once the cluster has their data.
+    pub(crate) rejoins: bool,
 }
 
 /// Responses of a process that has no running member yet.
@@ -185,6 +187,7 @@ impl Machine {
             links: BTreeMap::new(),
             images_received: 0,
             shown: None,
+            rejoins: false,
         }
     }
 

@@ -257,6 +257,7 @@ impl Machine {
             is_new_history,
             expects_member_lists: true,
             leader_within_ms,
+            rejoins: self.rejoins,
             keeps_authors: limits.keeps_authors,
             has_priority_requests: limits.has_priority_requests,
             hands_over_leadership: true,

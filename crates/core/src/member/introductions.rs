@@ -29,6 +29,8 @@ mod rejections;
 const PATIENCE_MS: u64 = 5_000;
 /// Time for a cluster with another lineage to find out that it has lost its data, in milliseconds.
 const OUTVOTED_MS: u64 = 10_000;
+/// Election timeouts for which a peer's report holds that it cannot vote. It repeats the report once per election timeout.
+const SUSPENDED_ELECTIONS: u64 = 3;
 /// Largest number of peers beside the members. They may have been added while this member was away.
 const STRANGERS_MAX: usize = 64;
 
@@ -52,6 +54,8 @@ pub(super) struct Introductions {
     /// True if the lineage has changed in a way that the log may not show any more at the next start.
     is_unstored: bool,
     peers: BTreeMap<u64, Peer>,
+    /// Start of each connection to a peer.
+    links: BTreeMap<MemberId, u64>,
     due: Vec<MemberId>,
 }
 
@@ -80,6 +84,8 @@ struct Peer {
     is_down: bool,
     /// True if its last lineage summary had a leader.
     has_leader: bool,
+    /// Time until which it counts as suspended.
+    suspended_until_ms: u64,
     /// The part of this member's data that it had at its last lineage summary.
     custody: Custody,
     /// That summary in words.
@@ -150,6 +156,7 @@ impl Member {
             lineage,
             is_unstored: false,
             peers: others.map(|m| (m.id, Peer::default())).collect(),
+            links: BTreeMap::new(),
             due: Vec::new(),
         });
         self.ask_peers();
@@ -180,7 +187,7 @@ impl Member {
             revision: self.stores.kv.current_revision(),
             later_writes: 0,
             is_running: true,
-            may_vote: true,
+            may_vote: !self.is_suspended(),
             has_leader: self.has_live_leader() && !self.data_loss.is_failure_scheduled(),
             is_sole_voter: self.is_sole_voter(),
             token: None,
@@ -210,6 +217,11 @@ impl Member {
                 _ => peer.is_stale = true,
             },
         }
+        let receipt = match &introduction {
+            Introduction::Told(summary) if summary.member_id == id.0 => Some(summary),
+            _ => None,
+        };
+        self.note_receipt(id.0, receipt);
         if has_rejected {
             self.judge_rejection(id.0, &introduction);
         }
@@ -246,6 +258,10 @@ impl Member {
             return;
         };
         peer.custody = custody;
+        peer.suspended_until_ms = match summary.may_vote {
+            true => 0,
+            false => now_ms + SUSPENDED_ELECTIONS * self.config.election_timeout_ms(),
+        };
         peer.description = description;
         let was_foreign = matches!(peer.acquaintance, Acquaintance::Foreign(_));
         // The time since which the peer could outvote this member without interruption.
@@ -309,13 +325,30 @@ impl Member {
         })
     }
 
+    /// Records the start of each connection to a peer.
+    pub(super) fn note_links(&mut self, links: &BTreeMap<MemberId, u64>) {
+        if let Some(state) = &mut self.introductions {
+            state.links.clone_from(links);
+        }
+    }
+
+    /// Returns true if a peer has lately reported that it cannot vote.
+    pub(super) fn is_peer_suspended(&self, id: MemberId) -> bool {
+        let peer = self
+            .introductions
+            .as_ref()
+            .and_then(|state| state.peers.get(&id.0));
+        peer.is_some_and(|peer| self.now_ms < peer.suspended_until_ms)
+    }
+
     /// Returns true if this member has a leader. A voter forgets a silent leader when it campaigns. A learner never
-    /// campaigns, so it must also be connected to the leader and have heard from it within an election timeout.
+    /// campaigns, so it must also be connected to the leader and have heard from it within an election timeout. A suspended
+    /// member follows none.
     fn has_live_leader(&self) -> bool {
         let raft = &self.node.raft;
         let is_heard = raft.election_elapsed < self.config.election_ticks
             && self.active_peers.is_active(MemberId(raft.leader_id));
-        raft.leader_id != 0 && (raft.promotable() || is_heard)
+        raft.leader_id != 0 && (raft.promotable() || is_heard) && !self.is_suspended()
     }
 
     /// Handles a peer with another lineage: reports it the first time (`is_first`), and stops this member if it must yield. It must
@@ -413,6 +446,7 @@ impl Member {
         let cluster = &self.stores.cluster;
         let raft = &self.node.raft;
         let now_ms = self.now_ms;
+        let is_suspended = self.is_suspended();
         let Some(state) = &mut self.introductions else {
             return;
         };
@@ -424,7 +458,7 @@ impl Member {
         let needs_leader_summary = state.lineage.is_untracked() && state.lineage.term == raft.term;
         let mut requests = Vec::new();
         for (&id, peer) in &mut state.peers {
-            let link_ms = self.active_peers.0.get(&MemberId(id)).copied();
+            let link_ms = state.links.get(&MemberId(id)).copied();
             let has_link_changed = peer.link_ms != link_ms;
             peer.link_ms = link_ms;
             // The reported commit index counts only while the peer stays connected.
@@ -441,7 +475,7 @@ impl Member {
                 }
                 // Peers whose messages are dropped are asked repeatedly, because they may come back with other data.
                 Acquaintance::Foreign(_) => true,
-                _ if self.data_loss.is_ignored(id) => true,
+                _ if is_suspended || self.data_loss.is_ignored(id) => true,
                 _ if peer.is_admitted() && needs_leader_summary && id == raft.leader_id => {
                     may_respond
                 }

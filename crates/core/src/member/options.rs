@@ -19,6 +19,8 @@ pub struct MemberOptions {
     pub expects_member_lists: bool,
     /// Milliseconds after which the member stops unless it has had a leader.
     pub leader_within_ms: Option<u64>,
+    /// True if a suspended member leaves its lost files once the cluster has all their data.
+    pub rejoins: bool,
     /// True if the member reports the revisions of its own requests, with their authors.
     pub keeps_authors: bool,
     /// See [`Member::enable_priority_requests`].
@@ -52,6 +54,7 @@ impl Default for MemberOptions {
             is_new_history: false,
             expects_member_lists: false,
             leader_within_ms: None,
+            rejoins: false,
             keeps_authors: false,
             has_priority_requests: false,
             hands_over_leadership: true,
@@ -76,6 +79,7 @@ impl Member {
             is_new_history,
             expects_member_lists,
             leader_within_ms,
+            rejoins,
             keeps_authors,
             has_priority_requests,
             hands_over_leadership,
@@ -90,6 +94,7 @@ impl Member {
             thresholds: _,
         } = options;
         self.leader_due_ms = leader_within_ms.map(|ms| self.now_ms + ms);
+        self.rejoins = rejoins;
         self.own_revisions = keeps_authors.then(Default::default);
         self.has_priority_requests = has_priority_requests;
         self.hands_over = hands_over_leadership;

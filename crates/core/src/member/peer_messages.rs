@@ -73,7 +73,7 @@ impl Member {
         self.check_sender(&message)?;
         // Dropped without an error: messages of a peer that is not known to share this history, and all messages while
         // this member is suspended because it has lost its files.
-        if !self.admit_by_lineage(&message) || self.drop_if_suspended(&message) {
+        if !self.admit_by_lineage(&message) || self.is_suspended() {
             return Ok(());
         }
         // Likewise: messages to a new initial member that must check the sender's member list first, and stale
@@ -256,8 +256,10 @@ impl Member {
     }
 
     /// Sets the active connections to other members, with their start times in milliseconds of the member's clock.
-    /// Others are inactive.
-    pub fn set_active_peers(&mut self, active_since_ms: BTreeMap<MemberId, u64>) {
+    /// Others are inactive, and so is a peer that reports that it cannot vote.
+    pub fn set_active_peers(&mut self, mut active_since_ms: BTreeMap<MemberId, u64>) {
+        self.note_links(&active_since_ms);
+        active_since_ms.retain(|id, _| !self.is_peer_suspended(*id));
         self.active_peers = ActivePeers(active_since_ms);
         self.track_absences();
     }

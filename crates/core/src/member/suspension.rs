@@ -7,41 +7,28 @@
 //! | a write | is refused |
 //! | a linearizable read, a lease renewal or a login | is served if the member is the only voter, and otherwise refused |
 //! | a Raft message | is dropped, so the member neither votes nor acknowledges |
-//! | a tick | ends the requests that wait too long, and flushes, so that a copy of the open database is complete |
-//! | heartbeats without a gap for [`Member::leader_proof_ms`], from a leader that has this member's lineage or its committed entries | end the member, because a quorum has the data without it |
-use std::ops::RangeInclusive;
+//! | a tick | ends the requests that wait too long, flushes, and exchanges lineage summaries that report no leader and no vote |
+//! | the summaries show that the cluster has all its data | is reported. With `--rejoin`, the member then leaves its files |
+//!
+//! Nothing else ends it: the driver postpones any other exit until the files are back.
+use std::collections::BTreeMap;
 
 use quorate_proto::MemberId;
-use quorate_proto::raftpb::{Message, MessageType};
 
 use super::Member;
-use super::introductions::LineageCheck;
 use crate::actions::FailureKind;
+use crate::history::{Custody, LineageSummary};
 use crate::{Error, Request, Submission, SubmitResult};
 
-/// Longest time by which members that lose their files together find that out, in milliseconds.
-const DETECTION_MS_MAX: u64 = 2_000;
+/// Election timeouts after which peers that have lost their files at the same time know that, and have forgotten their leader.
+const SETTLE_ELECTIONS: u64 = 6;
 
 /// The state of a suspended member.
 pub(super) struct Suspension {
     cause: String,
-    /// Times of the first and the last heartbeat in the latest series without a gap.
-    heartbeats_ms: Option<RangeInclusive<u64>>,
-    /// Latest term whose leader has shown that its log reaches this member's commit index. A leader lacks those entries
-    /// if its quorum was started on older copies of the data, and a member of etcd has no lineage that would show this.
-    complete_term: Option<u64>,
-}
-
-impl Suspension {
-    /// Records a heartbeat, and returns the duration of its series. A silence of `gap_ms` begins a new series.
-    fn record_heartbeat(&mut self, now_ms: u64, gap_ms: u64) -> u64 {
-        let first_ms = match &self.heartbeats_ms {
-            Some(series) if now_ms < series.end() + gap_ms => *series.start(),
-            _ => now_ms,
-        };
-        self.heartbeats_ms = Some(first_ms..=now_ms);
-        now_ms - first_ms
-    }
+    since_ms: u64,
+    /// The last response of each peer.
+    receipts: BTreeMap<u64, LineageSummary>,
 }
 
 #[doc(hidden)]
@@ -56,8 +43,8 @@ impl Member {
         self.shared_status.set_suspension(Some(cause.clone()));
         self.suspension = Some(Suspension {
             cause,
-            heartbeats_ms: None,
-            complete_term: None,
+            since_ms: self.now_ms,
+            receipts: BTreeMap::new(),
         });
         self.update_raft_status();
     }
@@ -66,6 +53,7 @@ impl Member {
     pub fn resume(&mut self) {
         self.suspension = None;
         self.shared_status.set_suspension(None);
+        self.shared_status.set_data_kept(false);
         self.update_raft_status();
     }
 }
@@ -112,54 +100,38 @@ impl Member {
         is_refused
     }
 
-    /// Returns true if a message must be dropped, because this member is suspended. Ends the member if the message shows that the
-    /// cluster works without it.
-    pub(super) fn drop_if_suspended(&mut self, message: &Message) -> bool {
-        if !self.is_suspended() {
-            return false;
+    /// Records the response of the peer `id` to a suspended member, or that it has none.
+    pub(super) fn note_receipt(&mut self, id: u64, summary: Option<&LineageSummary>) {
+        if let Some(suspension) = &mut self.suspension {
+            match summary {
+                Some(summary) => suspension.receipts.insert(id, summary.clone()),
+                None => suspension.receipts.remove(&id),
+            };
         }
-        let is_of_leader = matches!(
-            message.r#type(),
-            MessageType::MsgHeartbeat | MessageType::MsgApp
-        );
-        if is_of_leader && message.term() >= self.node.raft.term {
-            self.exit_if_quorum_is_proven(message);
-        }
-        true
     }
 
-    /// Records a heartbeat or an append of a leader, and ends this member if that completes the proof of a quorum.
-    fn exit_if_quorum_is_proven(&mut self, message: &Message) {
-        let proof_ms = self.leader_proof_ms();
-        let gap_ms = self.config.election_timeout_ms();
-        // Messages of another lineage do not get here, so a conclusive check has found the same one.
-        let has_same_lineage = self.check_lineage_of(message.from()) == LineageCheck::Conclusive;
-        let Some(suspension) = &mut self.suspension else {
+    /// Does the periodic work of a suspended member, which does not tick Raft.
+    pub(super) fn tick_suspended(&mut self) {
+        self.expire_callers();
+        self.ask_peers();
+        // After a failure, the state may be incomplete.
+        if !self.has_failed() {
+            self.flush_when_due();
+        }
+        let Some(suspension) = &self.suspension else {
             return;
         };
-        // The heartbeats of a new leader have no commit index, but its first append names the end of its log.
-        let reached_index = message.commit().max(message.index());
-        if reached_index >= self.node.raft.raft_log.committed {
-            suspension.complete_term = suspension.complete_term.max(Some(message.term()));
-        }
-        let has_data = has_same_lineage || suspension.complete_term == Some(message.term());
-        let is_evidence = has_data && message.r#type() == MessageType::MsgHeartbeat;
-        if is_evidence && suspension.record_heartbeat(self.now_ms, gap_ms) >= proof_ms {
-            let why = format!(
-                "{}; the other members continue without this one",
-                suspension.cause
-            );
+        let receipts = suspension.receipts.values();
+        let settled_ms = suspension.since_ms + SETTLE_ELECTIONS * self.config.election_timeout_ms();
+        let is_kept = self.now_ms >= settled_ms
+            && receipts.clone().any(|peer| peer.has_leader)
+            && self.judge_own_data(|own| own.custody_in(receipts)) == Custody::All;
+        self.shared_status.set_data_kept(is_kept);
+        if is_kept && self.rejoins {
+            let why = format!("{}; the cluster has all its data", suspension.cause);
+            // This takes the place of a failure that was postponed.
+            self.failure = None;
             self.fail_member(FailureKind::LostFiles, why);
         }
-    }
-
-    /// Returns the time for which a leader must send heartbeats to prove a quorum without this member, and without others that lost
-    /// their files at the same moment. A leader without a quorum steps down within two election timeouts, but only while it runs. So
-    /// the time in which it was silent does not count: it may have been paused or suspended.
-    ///
-    /// This assumes that the leader ticks as fast as this member, and has the same election timeout. A slower one can end this
-    /// member without a quorum, but has all committed entries itself.
-    fn leader_proof_ms(&self) -> u64 {
-        DETECTION_MS_MAX + 2 * self.config.election_timeout_ms()
     }
 }

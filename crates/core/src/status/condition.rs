@@ -63,6 +63,11 @@ impl MemberStatus {
         self.details.read().suspension.clone()
     }
 
+    /// Returns true if the member is suspended, and the cluster is proven to have all its data.
+    pub fn is_data_kept(&self) -> bool {
+        self.details.read().is_data_kept
+    }
+
     /// Returns the peers that hold another history.
     pub fn ignored_peers(&self) -> Vec<IgnoredPeer> {
         self.details.read().ignored_peers.clone()
@@ -108,6 +113,10 @@ impl MemberStatus {
 
     pub(crate) fn set_suspension(&self, cause: Option<String>) {
         self.details.write().suspension = cause;
+    }
+
+    pub(crate) fn set_data_kept(&self, is_kept: bool) {
+        self.details.write().is_data_kept = is_kept;
     }
 
     pub(crate) fn set_damaged(&self, is_damaged: bool) {

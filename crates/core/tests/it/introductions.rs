@@ -116,7 +116,7 @@ fn leader_sends_a_heartbeat_to_a_peer_that_introduces_itself() {
     let is_heartbeat = |m: &Message| m.r#type() == MessageType::MsgHeartbeat && m.to() == OTHER;
     assert!(leader.take_sent().iter().any(is_heartbeat));
 
-    // Other suspended members would take the heartbeats of a suspended leader for those of a working one.
+    // Followers would take the heartbeats of a suspended leader for those of a working one.
     leader.member.suspend("the WAL is gone".to_owned());
     leader.take_sent();
     leader.member.handle_history_summary(&summary);

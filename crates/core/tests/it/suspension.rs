@@ -1,66 +1,78 @@
-//! Tests of the proof that ends a member whose files are gone.
-use quorate_core::{FailureKind, Member};
-use quorate_proto::raftpb::{Entry, Message, MessageType};
+//! Tests of a member whose files are gone.
+use quorate_core::{FailureKind, Introduction, Lineage, LineageSummary, Member, MemberOptions};
 
-use crate::following::{follower, from_leader};
+use crate::following::{LEADER, follower_with_options};
 use crate::harness::config;
 
-fn suspended_follower() -> Member {
-    let (mut member, _) = follower();
+/// Returns a lineage whose only branch ends at `last`.
+fn lineage(last: u64) -> Lineage {
+    let text = format!(r#"{{"branches":[{{"id":1,"first":1,"last":{last}}}],"index":{last}}}"#);
+    serde_json::from_str(&text).unwrap()
+}
+
+fn suspended_follower(rejoins: bool) -> Member {
+    let options = MemberOptions {
+        history: Some(lineage(5)),
+        rejoins,
+        ..MemberOptions::default()
+    };
+    let (mut member, _) = follower_with_options(config(), options, Vec::new());
+    member.handle_history_summary(&summary(5, true));
     member.suspend("the WAL is gone".to_owned());
     member
 }
 
-/// Delivers a heartbeat at each tick from `from_ms` up to `until_ms`.
-fn hear_leader(member: &mut Member, from_ms: u64, until_ms: u64) {
-    let tick_ms = usize::try_from(config().tick_ms).unwrap();
-    for now_ms in (from_ms..=until_ms).step_by(tick_ms) {
-        member.handle_tick(now_ms);
-        member.handle_messages(vec![from_leader(MessageType::MsgHeartbeat)]);
+fn summary(last: u64, has_leader: bool) -> LineageSummary {
+    LineageSummary {
+        cluster_id: config().cluster_id.0,
+        member_id: LEADER,
+        history: lineage(last),
+        is_running: true,
+        may_vote: true,
+        has_leader,
+        ..LineageSummary::default()
+    }
+}
+
+/// Ticks for a minute from `from_ms` on, and responds to each request for a lineage summary.
+fn run(member: &mut Member, from_ms: u64, response: &Introduction) {
+    for tick in 0..60_000 / config().tick_ms {
+        member.handle_tick(from_ms + tick * config().tick_ms);
+        for id in member.take_output().introductions {
+            member.handle_introduction(id, response.clone());
+        }
     }
 }
 
 #[test]
-fn leader_that_outlasts_its_check_of_the_quorum_ends_the_member() {
-    let mut member = suspended_follower();
-    hear_leader(&mut member, 10_000, 13_900);
-    assert_eq!(member.failure_kind(), None);
-    hear_leader(&mut member, 14_000, 14_000);
-    assert_eq!(member.failure_kind(), Some(FailureKind::LostFiles));
-}
-
-#[test]
-fn leader_that_returns_from_pauses_proves_no_quorum() {
-    let mut member = suspended_follower();
-    // A leader without a quorum leads for up to two election timeouts of its own ticks.
-    hear_leader(&mut member, 10_000, 10_500);
-    hear_leader(&mut member, 20_000, 21_000);
-    hear_leader(&mut member, 30_000, 30_500);
+fn member_without_rejoin_only_reports_that_the_cluster_has_its_data() {
+    let mut member = suspended_follower(false);
+    run(&mut member, 0, &Introduction::Told(summary(9, true)));
+    assert!(member.status().is_data_kept());
+    run(&mut member, 60_000, &Introduction::Failed);
+    assert!(!member.status().is_data_kept());
     assert_eq!(member.failure_kind(), None);
 }
 
 #[test]
-fn leader_that_lacks_committed_entries_proves_nothing() {
-    let (mut member, _wal) = follower();
-    let entry = Entry {
-        term: Some(1),
-        index: Some(1),
-        ..Entry::default()
-    };
-    member.handle_messages(vec![Message {
-        entries: vec![entry],
-        commit: Some(1),
-        ..from_leader(MessageType::MsgApp)
-    }]);
-    member.suspend("the WAL is gone".to_owned());
-    hear_leader(&mut member, 10_000, 20_000);
-    assert_eq!(member.failure_kind(), None);
+fn member_with_rejoin_leaves_its_files_only_to_a_cluster_that_contains_them() {
+    for (response, failure) in [
+        (
+            Introduction::Told(summary(5, true)),
+            Some(FailureKind::LostFiles),
+        ),
+        (Introduction::Told(summary(4, true)), None),
+        (Introduction::Told(summary(9, false)), None),
+        (Introduction::Untold, None),
+    ] {
+        let mut member = suspended_follower(true);
+        run(&mut member, 0, &response);
+        assert_eq!(member.failure_kind(), failure, "{response:?}");
+    }
+}
 
-    member.handle_messages(vec![Message {
-        index: Some(1),
-        log_term: Some(1),
-        ..from_leader(MessageType::MsgApp)
-    }]);
-    hear_leader(&mut member, 20_000, 24_000);
-    assert_eq!(member.failure_kind(), Some(FailureKind::LostFiles));
+#[test]
+fn suspended_member_reports_neither_a_leader_nor_a_vote() {
+    let summary = suspended_follower(false).history_summary();
+    assert!(!summary.has_leader && !summary.may_vote);
 }

@@ -103,6 +103,7 @@ pub(crate) fn member_options(
             .map_err(StartError::FindHistoryMark)?,
         expects_member_lists: true,
         leader_within_ms,
+        rejoins: config.healing().rejoins,
         keeps_authors: RevisionLog::is_wanted(config),
         has_priority_requests: config.feature_gates.is_enabled(Gate::PriorityRequest),
         hands_over_leadership: config.extras().hands_over_leadership,

@@ -203,7 +203,8 @@ fn start_raft_loop<R: ReplySink + Send + 'static>(
         queue: node.queue.clone(),
         disk_threads,
         path_check: disk_options.path_check,
-        postponed_failure: None,
+        postponed_exit: None,
+        has_failed_append: false,
         reply_sink: ReplyRouter {
             api_sink: options.replies,
             local_client: node.local_client.clone(),
@@ -221,7 +222,6 @@ fn start_raft_loop<R: ReplySink + Send + 'static>(
         operator_log: parts.operator_log,
         removed_ms: None,
         rejected_at_ms: None,
-        is_removal_postponed: false,
         read_interval: None,
         ticks_early: options.hurries,
         on_ready: Some(Box::new(move || on_event(NodeEvent::Ready))),

@@ -18,78 +18,43 @@ impl<O: ReplySink> RaftLoop<O> {
         self.member.suspend(cause);
     }
 
-    /// Resumes the member. Returns the reason to exit instead, if a write has failed meanwhile.
+    /// Resumes the member. Returns the reason to exit instead, if one was postponed.
     pub(super) fn handle_files_found(&mut self) -> Option<ExitReason> {
-        if let Some(failure) = self.postponed_failure.take() {
-            return Some(ExitReason::Fatal(failure));
-        }
-        if self.member.status().suspension().is_some() {
+        if self.postponed_exit.is_none() && self.member.status().suspension().is_some() {
             tracing::warn!("this member's files are back, and it accepts writes again");
             self.member.resume();
         }
-        None
+        self.postponed_exit.take()
     }
 
-    /// Returns the reason to exit after a failure of the member or of a disk thread. If the member's files are lost, it
-    /// suspends the member instead, and postpones the failure until they are back: the loss may be the cause of the
-    /// failure, and an exit would close the last handles of deleted files, and so destroy their data.
+    /// Returns the reason to exit after a failure of the member or of a disk thread, unless that must wait for its files.
     pub(super) fn handle_failure(&mut self, failure: Failure) -> Option<ExitReason> {
-        if let Failure::Member(kind, _) = &failure
-            && !can_postpone(*kind)
-        {
-            return Some(ExitReason::Fatal(failure));
+        self.has_failed_append |= matches!(failure, Failure::WriteLog(_));
+        match failure {
+            Failure::Panic | Failure::Member(FailureKind::LostFiles, _) => {
+                Some(ExitReason::Fatal(failure))
+            }
+            _ => self.exit_unless_files_are_lost(ExitReason::Fatal(failure)),
         }
+    }
+
+    /// Returns `reason` if the member's files are at their paths. Otherwise it suspends the member, and postpones the exit until they
+    /// are back. An exit would close the last handles of deleted files, and a supervisor would start the member on an empty path.
+    pub(super) fn exit_unless_files_are_lost(&mut self, reason: ExitReason) -> Option<ExitReason> {
         let Some(cause) = self.path_check.find_loss() else {
-            return Some(ExitReason::Fatal(failure));
+            return Some(reason);
         };
         self.handle_files_lost(cause);
-        tracing::error!(error = %failure, "this member must be restarted before it accepts writes again");
-        // A failed append is never overwritten, because `has_failed_append` must stay true.
-        if !self.has_failed_append() {
-            self.postponed_failure = Some(failure);
+        match &reason {
+            ExitReason::Fatal(error) => {
+                tracing::error!(%error, "this member must be restarted before it accepts writes again");
+            }
+            _ => tracing::error!(
+                "this member was removed, but it keeps running because its open files may have newer data; stop it if the cluster \
+                 has all writes"
+            ),
         }
+        self.postponed_exit.get_or_insert(reason);
         None
     }
-
-    /// Returns the reason to exit after this member's removal. If its files are lost, it exits only if it has applied
-    /// that removal, which proves that a quorum has its log. Otherwise it stays suspended: a peer that was forced on
-    /// older data also reports a removal, so the open files may be the last copy of some writes.
-    pub(super) fn handle_removal(&mut self) -> Option<ExitReason> {
-        let has_applied_removal = self.removed_ms.is_some();
-        if has_applied_removal {
-            return Some(ExitReason::Removed);
-        }
-        if self.is_removal_postponed && self.member.status().suspension().is_some() {
-            return None;
-        }
-        let Some(cause) = self.path_check.find_loss() else {
-            return Some(ExitReason::Removed);
-        };
-        self.handle_files_lost(cause);
-        tracing::error!(
-            "a peer reports that this member was removed, but it keeps running because its open files may have newer data; \
-             stop it if the cluster has all writes"
-        );
-        self.is_removal_postponed = true;
-        None
-    }
-
-    /// Returns true if a failed WAL append is postponed. Nothing more may be appended then, because the sync of a later
-    /// batch would also acknowledge the missing one.
-    pub(super) fn has_failed_append(&self) -> bool {
-        matches!(self.postponed_failure, Some(Failure::WriteLog(_)))
-    }
-}
-
-/// Returns true if a member whose files are lost keeps running after a failure of this kind. These kinds concern its
-/// place in the cluster, and leave its state intact. Any other kind means that the other members have the data, or
-/// that the state may be incomplete and must be neither served nor flushed.
-fn can_postpone(kind: FailureKind) -> bool {
-    matches!(
-        kind,
-        FailureKind::DataLost
-            | FailureKind::Contradicted
-            | FailureKind::OtherHistory
-            | FailureKind::NoLeader
-    )
 }

@@ -59,8 +59,10 @@ pub(crate) struct RaftLoop<O> {
     pub(crate) queue: Queue,
     pub(crate) disk_threads: DiskThreads,
     pub(crate) path_check: PathCheck,
-    /// Failure of a disk thread that ends the member once its files are back.
-    pub(crate) postponed_failure: Option<Failure>,
+    /// Reason for which the member exits once its files are back.
+    pub(crate) postponed_exit: Option<ExitReason>,
+    /// True after a failed WAL append. Nothing more may be appended, because the sync of a later batch would acknowledge it too.
+    pub(crate) has_failed_append: bool,
     pub(crate) reply_sink: O,
     pub(crate) tick: Duration,
     pub(crate) clock: Clock,
@@ -78,8 +80,6 @@ pub(crate) struct RaftLoop<O> {
     pub(crate) removed_ms: Option<u64>,
     /// Time at which another member rejected this one.
     pub(crate) rejected_at_ms: Option<u64>,
-    /// True once this member has kept running despite a rejection, because its files are lost.
-    pub(crate) is_removal_postponed: bool,
     /// True if the next tick is due as soon as this member leads alone. It publishes itself at that tick.
     pub(crate) ticks_early: bool,
     /// Called once, after the member has published itself.
@@ -298,8 +298,8 @@ impl<O: ReplySink> LoopState<O> {
             *exit_reason =
                 stopping.poll_transfer(&raft_loop.member, now_ms, &raft_loop.operator_log);
         }
-        if exit_reason.is_none() && raft_loop.is_removed() {
-            *exit_reason = raft_loop.handle_removal();
+        if exit_reason.is_none() && raft_loop.postponed_exit.is_none() && raft_loop.is_removed() {
+            *exit_reason = raft_loop.exit_unless_files_are_lost(ExitReason::Removed);
         }
     }
 }
@@ -355,7 +355,6 @@ impl<O: ReplySink> RaftLoop<O> {
             Event::FeedCommand => self.feeds.handle_commands(&mut self.member),
             Event::FilesLost(cause) => self.handle_files_lost(cause),
             Event::FilesFound => return self.handle_files_found(),
-            Event::Fatal(Failure::Panic) => return Some(ExitReason::Fatal(Failure::Panic)),
             Event::Fatal(failure) => return self.handle_failure(failure),
             Event::ReadInterval(interval_ms) => {
                 self.read_interval = (interval_ms > 0).then(|| Duration::from_millis(interval_ms));

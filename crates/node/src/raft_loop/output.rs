@@ -89,8 +89,7 @@ impl<O: ReplySink> RaftLoop<O> {
         mut actions: Actions,
         is_own_thread: bool,
     ) -> Result<Option<Synced>, Failure> {
-        if self.has_failed_append() {
-            // A later sync would also acknowledge the batch that has failed.
+        if self.has_failed_append {
             actions.persist.clear();
         }
         let is_inline_append = is_own_thread

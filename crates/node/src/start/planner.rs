@@ -258,7 +258,7 @@ impl Planner {
 
     /// Returns true if the member knows that it has run before, and cannot go on as that member.
     fn has_lost_id(&self, facts: &Facts) -> bool {
-        self.last.needs_id() || facts.loss.is_some() || facts.note.is_some()
+        self.last.needs_id_with(facts.content) || facts.loss.is_some() || facts.note.is_some()
     }
 
     /// Returns true if the member has no data, and has never had any as far as it knows.

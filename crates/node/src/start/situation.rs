@@ -58,6 +58,8 @@ pub enum LastFailure {
     Divergence,
     /// Its log is missing, damaged or too old, or the others know of data that it no longer has.
     LostLog,
+    /// It has left files that were no longer at their path, because the cluster has all their data.
+    LostFiles,
     /// It has given way to a peer with another history.
     OtherHistory,
     /// It was told of its removal before it served.
@@ -315,8 +317,8 @@ impl LastFailure {
             Failure::Member(FailureKind::NoLeader, _) => Self::NoLeader,
             Failure::Diverged(_) => Self::Divergence,
             Failure::AwaitsRepair(_) if has_room => Self::BearableDamage,
-            Failure::Panic
-            | Failure::Member(FailureKind::Contradicted | FailureKind::LostFiles, _) => Self::Fatal,
+            Failure::Member(FailureKind::LostFiles, _) => Self::LostFiles,
+            Failure::Panic | Failure::Member(FailureKind::Contradicted, _) => Self::Fatal,
             _ if is_damaged && has_room => Self::Damage,
             _ => Self::Fatal,
         }
@@ -325,6 +327,11 @@ impl LastFailure {
     /// Returns true if the member cannot go on under its id, unless a repair comes.
     pub(super) fn needs_id(self) -> bool {
         matches!(self, Self::LostLog | Self::Unopenable | Self::Removed)
+    }
+
+    /// Returns true if the member cannot go on under its id with files of this kind.
+    pub(super) fn needs_id_with(self, content: Content) -> bool {
+        self.needs_id() || (self == Self::LostFiles && content == Content::Empty)
     }
 
     /// Returns true if a new database would mend it.
@@ -352,7 +359,7 @@ impl Situation {
 
     /// Returns true if the member cannot go on under its id.
     pub(super) fn needs_id(&self) -> bool {
-        self.is_lost || self.last.needs_id()
+        self.is_lost || self.last.needs_id_with(self.content)
     }
 
     /// Returns true if the member asks the cluster for its place.

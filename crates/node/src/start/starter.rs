@@ -132,12 +132,12 @@ impl Starter {
     /// The reason why the member ends.
     pub fn open(&mut self, ctx: StartContext<'_>, host: &mut dyn Host) -> Result<OpenedDir, Stop> {
         let config = ctx.config;
-        // The path may now lead to another directory, or to none. An automatic restart must not run on that.
+        // The path may now lead to another directory, or to none. Only a rejoin after that loss may run on it.
         let has_lost_dir = self
             .last_disk
             .take()
             .is_some_and(|disk| disk.has_lost_dir());
-        if has_lost_dir {
+        if has_lost_dir && self.machine.last_failure() != LastFailure::LostFiles {
             return Err(Stop::Start(StartError::Refused(format!(
                 "{} no longer leads to the directories that this member had open",
                 config.data_dir.display()

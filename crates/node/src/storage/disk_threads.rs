@@ -127,6 +127,7 @@ impl DiskThreads {
             status: handles.view.clone(),
             queue: queue.clone(),
             reported: None,
+            was_data_kept: false,
         };
         let memory = MemoryWatch::new(&options.budgets, handles.live.clone());
         threads.spawn(tasks::DISK_WATCH, move || {

@@ -9,7 +9,7 @@ use crate::cluster::Place;
 use crate::cluster::lost_directory::{DirectoryLoss, LostDirectory, NOTICE_TIMEOUT};
 use crate::failure::Outcome;
 
-/// Longest time from the member's notice until the operator acts, in milliseconds. The member exits in about half of that.
+/// Longest time from the member's notice until the operator acts, in milliseconds. With `--rejoin`, the member may heal itself before.
 const REACTION_MS_MAX: u64 = 8_000;
 
 pub(super) fn lose(site: &mut Site, place: Place, loss: DirectoryLoss) -> Outcome {
@@ -32,10 +32,11 @@ pub(super) fn lose(site: &mut Site, place: Place, loss: DirectoryLoss) -> Outcom
             .begin_storm(Duration::from_millis(REACTION_MS_MAX));
     }
     site.linger(0, REACTION_MS_MAX)?;
-    if site.random.one_in(3) || loss == DirectoryLoss::Deleted {
+    let may_use_path = site.settings.rejoins;
+    if site.random.one_in(3) || loss == DirectoryLoss::Deleted || may_use_path {
         site.stop(&[place])?;
     }
-    if let Err(failure) = lost.check_untouched() {
+    if !may_use_path && let Err(failure) = lost.check_untouched() {
         site.find("directory", failure.to_string());
     }
 

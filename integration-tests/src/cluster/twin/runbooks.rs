@@ -185,7 +185,7 @@ fn lose_directory(player: &mut Player<'_>, loss: DirectoryLoss) -> Outcome {
         return replace(player, 0);
     }
     lost.give_back()?;
-    // It may still serve reads, and then exit.
+    // It resumes at its next check of the path.
     player.retry(|player| {
         player.serve(player.places())?;
         player.call::<_, ()>(0, "KV/Put", probe_put())

@@ -166,14 +166,18 @@ fn member_resumes_when_its_directory_is_back() {
 }
 
 #[test]
-fn member_of_a_cluster_exits_only_while_the_others_have_a_quorum() {
+fn member_of_a_cluster_waits_for_its_files_and_counts_as_down() {
     let mut site = Site::with_data(&[]);
     site.take_volumes(&[0], "moved");
-    let (code, log) = site.wait_exit(0);
-    assert_eq!(code, Some(1), "{log}");
-    assert_has(&log, &[LOST, "the other members continue"]);
+    site.wait_logged(0, "the cluster has all data of this member");
+    assert!(site.server(0).poll().unwrap().is_none());
     assert!(!site.data_dir(0).exists());
     site.put(1, "without");
+    // The two that would remain have no quorum.
+    let members = site.ctl_ok(1, "member list");
+    let second = members.lines().find(|line| line.contains(", m2,")).unwrap();
+    let removal = format!("member remove {}", second.split_once(',').unwrap().0);
+    assert_has(&site.ctl(1, &removal), &["unhealthy cluster"]);
 
     // Its acknowledgement would complete the quorum.
     site.take_volumes(&[1], "moved");
@@ -187,8 +191,8 @@ fn member_of_a_cluster_exits_only_while_the_others_have_a_quorum() {
     for n in [0, 1] {
         fs::rename(site.shelf(&format!("moved{n}")), site.data_dir(n)).unwrap();
     }
+    site.wait_logged(0, "files are back");
     site.wait_logged(1, "files are back");
-    site.serve(&[0], &[]);
     site.put(1, "after");
     site.expect_key(&ALL, "without");
 }
@@ -207,7 +211,34 @@ fn member_that_a_forced_peer_dismisses_keeps_the_only_copy() {
     assert_has(&read, &["value-of-newest"]);
 
     fs::rename(site.shelf("moved1"), site.data_dir(1)).unwrap();
-    assert_has(&site.wait_exit(1).1, &["holds another history"]);
+    assert_has(&site.wait_exit(1).1, &["keep this data directory"]);
+}
+
+#[test]
+fn member_with_rejoin_heals_itself_once_the_cluster_has_its_data() {
+    let mut site = Site::with_data(&["--rejoin"]);
+    site.put(0, "before");
+    wait_until("the deletion", || {
+        fs::remove_dir_all(site.data_dir(0)).is_ok()
+    });
+    site.wait_logged(0, "the cluster has all its data");
+    wait_for("3 of 3 voters are healthy", || site.ctl(1, "doctor"));
+    site.put(0, "after");
+    site.expect_key(&ALL, "before");
+    assert!(site.server(0).poll().unwrap().is_none());
+}
+
+#[test]
+fn intact_member_becomes_the_survivor_beside_members_without_files() {
+    let mut site = Site::with_data(&[]);
+    site.put(2, "before");
+    site.take_volumes(&[0, 1], "moved");
+    site.wait_logged(0, LOST);
+    site.wait_logged(1, LOST);
+    site.kill(&[2]);
+    site.serve(&[2], &["--survivor=m2"]);
+    site.put(2, "after");
+    site.expect_key(&[2], "before");
 }
 
 #[test]

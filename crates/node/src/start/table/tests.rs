@@ -10,7 +10,7 @@ const SHADOW_ROWS: usize = 5;
 #[rustfmt::skip]
 fn for_all(mut visit: impl FnMut(&Situation)) {
     use {Content as C, Force as F, Initial as I, LastFailure as L, Place as P};
-    let lasts = [L::Nothing, L::Fatal, L::FullDisk, L::Unopenable, L::Damage, L::BearableDamage, L::Divergence, L::LostLog, L::OtherHistory, L::Removed, L::NoLeader];
+    let lasts = [L::Nothing, L::Fatal, L::FullDisk, L::Unopenable, L::Damage, L::BearableDamage, L::Divergence, L::LostLog, L::LostFiles, L::OtherHistory, L::Removed, L::NoLeader];
     let contents = [C::Empty, C::Etcd, C::Moving, C::Restoring, C::Unused, C::Data, C::Database];
     let initials = [I::Alone, I::New, I::Existing, I::Join, I::Invalid];
     let forces = [F::No, F::Flag, F::Other, F::Yielding, F::Listening, F::Behind, F::Due];
@@ -94,7 +94,10 @@ fn check_safety(s: &Situation, plan: Plan) {
 fn released_outcome(s: &Situation) -> Option<Plan> {
     let is_new = s.is_lost
         || s.is_empty() && s.absence != Absence::Unexplained
-        || matches!(s.last, LastFailure::OtherHistory | LastFailure::NoLeader)
+        || matches!(
+            s.last,
+            LastFailure::LostFiles | LastFailure::OtherHistory | LastFailure::NoLeader
+        )
         || !matches!(s.force, Force::No | Force::Flag)
         || s.others != Others::Led
         || !is_contained(s)

@@ -73,11 +73,20 @@ pub(super) struct FileWatch {
     pub(super) queue: Queue,
     /// The missing segment that was reported last.
     pub(super) reported: Option<PathBuf>,
+    /// True if the cluster had all data of the suspended member at the last check.
+    pub(super) was_data_kept: bool,
 }
 
 impl FileWatch {
     /// Tells the Raft loop if the open files have been lost or found again. Otherwise looks for deleted WAL segments.
     pub(super) fn check(&mut self) {
+        let is_data_kept = self.status.is_data_kept();
+        if is_data_kept && !self.was_data_kept {
+            tracing::warn!(
+                "the cluster has all data of this member; put its files back, or stop and replace it"
+            );
+        }
+        self.was_data_kept = is_data_kept;
         match (self.paths.find_loss(), self.status.suspension()) {
             (Some(cause), None) => self.queue.push(Event::FilesLost(cause)),
             (Some(_), Some(_)) => {}

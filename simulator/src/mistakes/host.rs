@@ -215,6 +215,7 @@ impl Host {
     pub(super) fn history_summary(&self) -> Option<LineageSummary> {
         Some(LineageSummary {
             token: Some(quorate_node::token_checksum(&self.flags.token)),
+            new_peer_urls: Some(self.flags.new_peer_urls.clone().unwrap_or_default()),
             ..self.member()?.history_summary()
         })
     }

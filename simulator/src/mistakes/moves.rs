@@ -1,114 +1,113 @@
 //! Members with `--update-peer-urls`: whom they dial, and which URLs they record.
-use std::path::Path;
-
 use quorate_core::MemberChange;
-use quorate_disk::replace_atomic;
-use quorate_node::data_dir::Moved;
-use quorate_node::healing::moves::{has_old_urls, listed_urls, next_updates, outdated};
+use quorate_node::healing::moves::{Finding, Move};
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb::Member;
 
 use super::host::{Host, name_of};
 use super::{CheckResult, Run};
 use crate::check::Violation;
-use crate::node::{DATA_DIR, machine_at, peer_url};
+use crate::node::{machine_at, peer_url};
 
-/// Time between two rounds of updates, in milliseconds.
+/// Time between two rounds of questions and updates, in milliseconds.
 const ROUND_MS: u64 = 300;
-/// Rounds after which a follower records its own URLs.
-const FOLLOWER_ROUNDS: u32 = 5;
 
 /// The state of a running member that has the flag.
 pub(super) struct Moving {
-    moved: Moved,
-    knows_old_urls: bool,
-    rounds: u32,
+    state: Move,
+    /// Members of the cluster that it joins.
+    remotes: Vec<Member>,
 }
 
 impl Host {
     /// Begins the move of a member that has just started, if it has the flag.
     pub(super) fn begin_move(&mut self) {
-        let stored = self.data_dir().read(true).unwrap_or_default().moved;
-        self.moving = stored.map(|moved| Moving {
-            knows_old_urls: moved.is_recorded,
-            moved,
-            rounds: 0,
-        });
+        let state = self.flags.new_move(self.machine.member_id.0);
+        self.moving = state
+            .zip(self.machine.running.as_mut())
+            .map(|(state, running)| Moving {
+                state,
+                remotes: std::mem::take(&mut running.remotes),
+            });
+        self.redial();
     }
 
-    /// Replaces the addresses that a member with the flag dials.
+    /// Returns the members that a member with the flag looks for.
+    fn sought_members(&self) -> Option<Vec<Member>> {
+        let remotes = &self.moving.as_ref()?.remotes;
+        let members = self.member()?.status().members();
+        let is_listed = members.iter().any(|m| m.id == self.machine.member_id.0);
+        Some(match is_listed || remotes.is_empty() {
+            true => members.to_vec(),
+            false => remotes.clone(),
+        })
+    }
+
+    /// Lets a member with the flag dial only the addresses at which it has found its peers.
     pub(super) fn redial(&mut self) {
-        let (Some(moving), Some(running)) = (&self.moving, &mut self.machine.running) else {
+        let members = self.sought_members().unwrap_or_default();
+        let (Some(moving), Some(running)) = (&mut self.moving, &mut self.machine.running) else {
             return;
         };
-        let members = running.member.status().members();
+        moving.state.observe(&members);
         let address_of = |member: &Member| {
-            let urls = match moving.knows_old_urls && !has_old_urls(&moving.moved, member) {
-                true => member.peer_ur_ls.clone(),
-                false => listed_urls(&moving.moved.listed, &members, member)?,
-            };
-            Some((MemberId(member.id), machine_at(urls.first()?)?))
+            let id = MemberId(member.id);
+            Some((id, machine_at(moving.state.urls_of(id).first()?)?))
         };
-        let others = members.iter().filter(|m| m.id != self.machine.member_id.0);
-        running.peers = others.filter_map(address_of).collect();
+        running.peers = members.iter().filter_map(address_of).collect();
     }
 }
 
 impl Run {
-    /// Runs a round of the task that records the new URLs.
-    pub(super) fn record_urls(&mut self, number: u64) -> CheckResult {
-        let moving = self.hosts[&number].moving.as_ref();
-        let is_recording = moving.is_some_and(|moving| !moving.moved.is_recorded);
-        if !is_recording || !self.now_ms.is_multiple_of(ROUND_MS) || !self.read(number)? {
+    /// Runs a round of the tasks of `--update-peer-urls`: looks for the peers without a connection, and records one URL.
+    pub(super) fn continue_move(&mut self, number: u64) -> CheckResult {
+        let host = &self.hosts[&number];
+        let is_due = self.now_ms.is_multiple_of(ROUND_MS);
+        let Some(members) = host.sought_members().filter(|_| is_due) else {
+            return Ok(());
+        };
+        let machine = &host.machine;
+        let is_missing = |m: &&Member| {
+            m.id != machine.member_id.0 && !machine.links.contains_key(&MemberId(m.id))
+        };
+        let missing = members.iter().filter(is_missing);
+        let found =
+            Vec::from_iter(missing.filter_map(|m| Some((m.id, self.find(number, &members, m)?))));
+        let mut has_update = false;
+        if let Some(moving) = &mut self.host(number).moving {
+            for (id, urls) in found {
+                moving.state.set_found(MemberId(id), &urls);
+            }
+            has_update = moving.state.is_moving();
+        }
+        if !has_update || !self.read(number)? {
             return Ok(());
         }
         let host = self.host(number);
-        let own = host.machine.member_id;
-        let (Some(moving), Some(running)) = (&mut host.moving, &host.machine.running) else {
-            return Ok(());
-        };
-        let members = running.member.status().members();
-        let leads = running.member.leads();
-        let moved = &mut moving.moved;
-        let mut updates = outdated(&moved.listed, &members);
-        if !std::mem::replace(&mut moving.knows_old_urls, true) {
-            let has_old_own_urls = updates.iter().any(|(id, _)| *id == own);
-            for member in members.iter() {
-                if has_old_own_urls || listed_urls(&moved.listed, &members, member).is_none() {
-                    moved.old.insert(member.id, member.peer_ur_ls.clone());
-                }
-            }
-        }
-        let is_old = |id: MemberId| {
-            members
-                .iter()
-                .any(|m| m.id == id.0 && has_old_urls(moved, m))
-        };
-        updates.retain(|(id, _)| *id == own || is_old(*id));
-        if updates.is_empty() {
-            let durable = running.member.stores().backend.durable().index;
-            if durable < running.member.status().applied() {
-                return Ok(());
-            }
-            let left_behind = members.iter().filter(|member| {
-                has_old_urls(moved, member)
-                    && listed_urls(&moved.listed, &members, member).is_none()
-            });
-            moved.old = left_behind.map(|m| (m.id, m.peer_ur_ls.clone())).collect();
-            moved.is_recorded = true;
-            let path = Path::new(DATA_DIR).join("member/moved.json");
-            let json = serde_json::to_vec(moved).unwrap_or_default();
-            let _ = replace_atomic(&host.machine.disk, &path, &json);
-            return Ok(());
-        }
-        moving.rounds += 1;
-        let is_late = moving.rounds >= FOLLOWER_ROUNDS;
-        let updates = next_updates(updates, &members).into_iter();
-        let mut due = updates.filter(|(id, _)| leads || (is_late && *id == own));
-        match due.next() {
+        let members = host.sought_members().unwrap_or_default();
+        match host
+            .moving
+            .as_mut()
+            .and_then(|moving| moving.state.next_update(&members))
+        {
             Some((id, peer_urls)) => self.update_url(number, id, peer_urls),
             None => Ok(()),
         }
+    }
+
+    /// Returns the URLs at which the member at `number` finds one of its `members`.
+    fn find(&self, number: u64, members: &[Member], member: &Member) -> Option<Vec<String>> {
+        let host = &self.hosts[&number];
+        let state = &host.moving.as_ref()?.state;
+        let cluster_id = host.machine.cluster_id.0;
+        let ask = |urls: &Vec<String>| self.answer(number, urls.clone(), false);
+        let is_found =
+            |urls: &Vec<String>| match state.judge(cluster_id, members, member, &ask(urls)) {
+                Finding::Found => true,
+                Finding::MovedFrom(old) => ask(&old).list_of(cluster_id).is_none(),
+                Finding::Absent | Finding::Unaware => false,
+            };
+        state.candidates(members, member).into_iter().find(is_found)
     }
 
     /// Has a member record the peer URLs of another. They must not replace those at which that one is.

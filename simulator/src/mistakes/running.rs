@@ -91,7 +91,7 @@ impl Run {
             member.handle_tick(now_ms);
         }
         self.store_notes(number);
-        self.record_urls(number)?;
+        self.continue_move(number)?;
         self.promote_when_caught_up(number)
     }
 

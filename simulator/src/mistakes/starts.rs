@@ -224,7 +224,7 @@ impl Run {
         self.host(number).state.handle_answers(answers)
     }
 
-    fn answer(&self, number: u64, urls: Vec<String>, is_caller: bool) -> Answer {
+    pub(super) fn answer(&self, number: u64, urls: Vec<String>, is_caller: bool) -> Answer {
         let to = urls.iter().find_map(|url| machine_at(url));
         let host = to
             .filter(|to| self.reaches(number, *to))

@@ -1,4 +1,6 @@
 //! The account that members give each other, and that a person reads.
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::{Branch, Lineage, Step};
@@ -31,6 +33,8 @@ pub struct LineageSummary {
     pub is_sole_voter: bool,
     /// Checksum of its `--initial-cluster-token`.
     pub token: Option<u32>,
+    /// Peer URLs by member name, as its `--update-peer-urls` lists them; empty without that flag. `None` before release 0.1.6.
+    pub new_peer_urls: Option<BTreeMap<String, Vec<String>>>,
 }
 
 impl LineageSummary {

@@ -36,6 +36,10 @@ const STRANGERS_MAX: usize = 64;
 
 /// Result of a request for a peer's lineage summary.
 #[derive(Clone, Debug)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "it is handled at once, and never stored"
+)]
 pub enum Introduction {
     /// The peer has told it.
     Told(LineageSummary),
@@ -191,6 +195,7 @@ impl Member {
             has_leader: self.has_live_leader() && !self.data_loss.is_failure_scheduled(),
             is_sole_voter: self.is_sole_voter(),
             token: None,
+            new_peer_urls: None,
         }
     }
 

@@ -1,5 +1,5 @@
 //! Reads the history and the members of a stopped member's files, without changing them.
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use prost::Message as _;
@@ -33,23 +33,15 @@ pub struct Peer {
     pub name: String,
     /// Its peer URLs.
     pub urls: Vec<String>,
-    /// Its earlier peer URLs, if their update is not known to be committed. It may still have them.
-    pub earlier_urls: Vec<String>,
     /// True if it does not vote.
     pub is_learner: bool,
 }
 
 impl Peer {
-    /// Returns its current and its earlier peer URLs.
-    pub(crate) fn possible_urls(&self) -> BTreeSet<&String> {
-        self.urls.iter().chain(&self.earlier_urls).collect()
-    }
-
     pub(crate) fn of(member: &ClusterMember) -> Self {
         Self {
             name: member.name.clone(),
             urls: member.peer_urls.clone(),
-            earlier_urls: Vec::new(),
             is_learner: member.is_learner,
         }
     }
@@ -450,9 +442,6 @@ fn apply_member_change(members: &mut BTreeMap<u64, Peer>, entry: &Entry, is_comm
         name: String,
     }
     if let Ok(Context { peer_urls, name }) = serde_json::from_slice(change.context()) {
-        if !is_committed {
-            peer.earlier_urls.append(&mut peer.urls);
-        }
         peer.urls = peer_urls;
         if !name.is_empty() {
             peer.name = name;
@@ -460,38 +449,5 @@ fn apply_member_change(members: &mut BTreeMap<u64, Peer>, entry: &Entry, is_comm
     }
     if change.r#type() != ConfChangeType::ConfChangeUpdateNode {
         peer.is_learner = change.r#type() == ConfChangeType::ConfChangeAddLearnerNode;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn member_may_have_its_old_url_until_the_update_is_committed() {
-        let update = ConfChange {
-            r#type: Some(ConfChangeType::ConfChangeUpdateNode.into()),
-            node_id: Some(1),
-            context: Some(r#"{"peerURLs":["http://new:1"]}"#.into()),
-            id: None,
-        };
-        let entry = Entry {
-            term: 1,
-            index: 1,
-            kind: CONF_CHANGE,
-            data: update.encode_to_vec().into(),
-        };
-        let old_url = "http://old:1".to_owned();
-        for is_committed in [false, true] {
-            let peer = Peer {
-                urls: vec![old_url.clone()],
-                ..Peer::default()
-            };
-            let mut members = BTreeMap::from([(1, peer)]);
-            apply_member_change(&mut members, &entry, is_committed);
-            assert_eq!(members[&1].urls, ["http://new:1"]);
-            let may_have_old_url = members[&1].possible_urls().contains(&old_url);
-            assert_eq!(may_have_old_url, !is_committed);
-        }
     }
 }

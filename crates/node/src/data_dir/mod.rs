@@ -10,7 +10,6 @@
 //! - `lost.json` is evidence that this member ID has lost data. A peer's claim counts only if the peer provably shares the lineage, or if
 //!   no client has written here.
 //! - `forced.json` lists the flags that have already taken effect.
-//! - `moved.json` has the old and new peer URLs of a move with `--update-peer-urls`, and whether they are recorded.
 //! - `quorate.db.replaced.history`, and `replaced.history` next to the WAL, have the lineage of replaced files whose data the cluster
 //!   provably contains.
 //!
@@ -31,11 +30,9 @@ mod set_aside;
 pub(crate) mod snapshot_dir;
 pub(crate) mod unused_space;
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_config::PeerUrlsByName;
 use quorate_core::{Lineage, backend_path};
 use quorate_disk::{Disk, File, create_dir_durable};
 use quorate_shadow::Record;
@@ -50,7 +47,7 @@ use crate::data_dir::recovery::Restore;
 
 pub(crate) use self::copy::is_one_lineage;
 pub use self::copy::{DataCopy, Peer};
-pub use self::notes::{Forced, Moved, store_history, store_loss, store_sources};
+pub use self::notes::{Forced, store_history, store_loss, store_sources};
 pub use self::repairs::{Fault, Repairs};
 pub use self::set_aside::{Note, OldFiles, REPLACED_FILE};
 
@@ -121,8 +118,6 @@ pub struct Facts {
     pub sources: Vec<Vec<String>>,
     /// Flags that have had their effect.
     pub forced: Forced,
-    /// The last move to new peer URLs.
-    pub moved: Option<Moved>,
     /// The files of a shadow.
     pub shadow: ShadowFiles,
     /// True if the disk has room for a second database.
@@ -210,7 +205,6 @@ impl DataDir {
             repairs: notes::read(disk, path, notes::REPAIRS),
             sources: notes::read(disk, path, notes::PEERS),
             forced: notes::read(disk, path, notes::FORCED),
-            moved: notes::read(disk, path, notes::MOVED),
             shadow: ShadowFiles {
                 has_record: exists(&self.disk, &self.member_dir().join(notes::SHADOW))?,
                 record: notes::read(disk, path, notes::SHADOW),
@@ -299,37 +293,6 @@ impl DataDir {
             true => Ok(()),
             false => notes::write(&*self.disk, self.path(), notes::FORCED, forced),
         }
-    }
-
-    /// Records the start of a move to the `listed` peer URLs, unless it is already recorded. Without a list it removes
-    /// the record, so that a later move can have the same URLs. A member that `joins` has no old URLs.
-    ///
-    /// # Errors
-    /// The directory cannot be changed.
-    pub(crate) fn note_move(
-        &self,
-        facts: &Facts,
-        listed: Option<&PeerUrlsByName>,
-        joins: bool,
-    ) -> Result<(), Error> {
-        if facts.moved.as_ref().map(|moved| &moved.listed) == listed {
-            return Ok(());
-        }
-        let Some(listed) = listed else {
-            return notes::remove(&*self.disk, self.path(), notes::MOVED);
-        };
-        let mut old = BTreeMap::new();
-        if !joins && let Some(copy) = &facts.copy {
-            for (id, peer) in &copy.members {
-                old.insert(*id, peer.possible_urls().into_iter().cloned().collect());
-            }
-        }
-        let moved = Moved {
-            listed: listed.clone(),
-            old,
-            is_recorded: joins,
-        };
-        notes::write(&*self.disk, self.path(), notes::MOVED, &moved)
     }
 
     /// Stores the list of repairs. A failure is only logged: the repair then does not count toward the daily limit.

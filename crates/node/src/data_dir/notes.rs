@@ -1,10 +1,8 @@
 //! Small JSON files in `member`, outside the database. One that is missing or unreadable counts as empty. Earlier releases ignore
 //! those that they do not know.
-use std::collections::BTreeMap;
 use std::path::Path;
 
 use quorate_backend::crc32c_append;
-use quorate_config::PeerUrlsByName;
 use quorate_core::Lineage;
 use quorate_disk::replace::cancel_replacement;
 use quorate_disk::{Disk, OpenMode, read_exact_at, replace_atomic};
@@ -22,8 +20,6 @@ pub(crate) const FORCED: &str = "forced.json";
 pub(crate) const HISTORY: &str = "history";
 /// Evidence that the member has lost data, with its ids.
 pub(crate) const LOST: &str = "lost.json";
-/// The last [`Moved`].
-pub(crate) const MOVED: &str = "moved.json";
 /// Peer URLs of the other voters, if they can be a majority without this member.
 pub(crate) const PEERS: &str = "peers.json";
 /// The [`Note`](super::Note) of a rejoin.
@@ -52,18 +48,6 @@ pub struct Forced {
     pub earlier_survivors: Vec<String>,
     /// True if `--force-new-cluster` has been set ever since the member had no data.
     pub has_joined_with_flag: bool,
-}
-
-/// The progress of a move with `--update-peer-urls`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Moved {
-    /// The members of `--initial-cluster`.
-    pub listed: PeerUrlsByName,
-    /// Peer URLs from before the move, by member id. Only these are replaced, and none of them is dialed. If an update
-    /// was not committed, they include the URLs from before and after it.
-    pub old: BTreeMap<u64, Vec<String>>,
-    /// True once the database has the new URLs. `old` then has only the members that are not listed.
-    pub is_recorded: bool,
 }
 
 /// Number of earlier values of `--survivor` that are kept.

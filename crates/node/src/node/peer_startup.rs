@@ -5,20 +5,20 @@ use std::time::Duration;
 use quorate_core::Handles;
 use quorate_disk::PinnedDisk;
 use quorate_net::{Clock, Dialer, Listener, ms};
-use quorate_proto::{MemberId, etcdserverpb as pb};
+use quorate_proto::{ClusterId, MemberId, etcdserverpb as pb};
 use quorate_tls::ClientTls;
-use quorate_transport::{Parts, Transport};
+use quorate_transport::{Parts, PeerClient, Transport};
 use tokio::runtime::Handle;
 
 use super::peer_service::PeerService;
 use super::topics::Topics;
 use crate::config::{Config, Gate, url_texts};
-use crate::data_dir::{Moved, notes};
 use crate::error::StartError;
 use crate::extras::insight::SharedInsight;
 use crate::extras::root_user::RootUser;
 use crate::healing::comparison::Comparer;
 use crate::healing::hash_checks::{self, HashChecker};
+use crate::healing::moves::{Move, Search};
 use crate::healing::rejoin::voter::{RejoinService, watch_learner_limit};
 use crate::healing::repair::source::{RepairSource, Transfers};
 use crate::healing::repair::watch::{DamageWatch, store_source_urls};
@@ -32,6 +32,7 @@ use crate::peers::{
     PeerConnections, UnansweredRequests,
 };
 use crate::queue::{LocalClient, Queue};
+use crate::start::ANSWER_TIMEOUT;
 use crate::storage::snapshot::{NoSource, SnapshotEncoder, SnapshotReceiver};
 use crate::storage::warm_up::WarmUp;
 use crate::tasks::{self, Workers};
@@ -57,6 +58,8 @@ pub(super) struct StartArgs<'a> {
     /// True if this is the first start of the member.
     pub(super) is_new: bool,
     pub(super) lineage: quorate_core::Lineage,
+    /// The state of `--update-peer-urls`, if that is set.
+    pub(super) moving: Option<Move>,
     pub(super) insight: &'a SharedInsight,
 }
 
@@ -100,27 +103,49 @@ pub(super) fn start(args: StartArgs<'_>) -> Result<Peers, StartError> {
         transfers: Transfers::default(),
     };
     let topics = peers.topics.get_or_init(|| topics(&args, &peers));
+    let search = search_for_peers(&args, &cluster);
     serve(&cluster.transport, args.listeners)?;
-    // If this member was removed before it received anything, one of these connections reports the removal.
-    add_remotes(&cluster, args.remotes);
+    if search.is_none() {
+        // If this member was removed before it received anything, one of these connections reports the removal.
+        add_remotes(&cluster, args.remotes);
+    }
     let checker = HashChecker::new(cluster.clone());
     if config.feature_gates.is_enabled(Gate::InitialCorruptCheck) && !args.is_new {
+        if let Some(search) = &search {
+            args.runtime.block_on(search.run_once());
+        }
         let checked = args.runtime.block_on(hash_checks::check_at_start(&checker));
         checked.inspect_err(|_| cluster.transport.stop())?;
     }
     start_tasks(config, &peers, topics, checker);
-    start_move(config, &cluster);
+    match search {
+        Some(search) => {
+            cluster.start(
+                tasks::MOVE,
+                moves::record(cluster.clone(), search.state.clone()),
+            );
+            cluster.start(tasks::MOVE, search.run());
+        }
+        None => cluster.start(tasks::MOVE, moves::advise(config, cluster.clone())),
+    }
     Ok(peers)
 }
 
-/// Starts the task that records new peer URLs, or else the one that warns if the members seem to have moved.
-fn start_move(config: &Config, cluster: &ClusterClient) {
-    if let Some(moved) = cluster.addresses.unfinished_move() {
-        let record = moves::record(cluster.clone(), moved, config.data_dir.clone());
-        cluster.start(tasks::MOVE, record);
-    } else {
-        cluster.start(tasks::MOVE, moves::advise(config, cluster.clone()));
-    }
+/// Returns the search for the other members, if `--update-peer-urls` is set.
+fn search_for_peers(args: &StartArgs<'_>, cluster: &ClusterClient) -> Option<Search> {
+    let local_address = args.config.links.local_address;
+    let tls = Some(args.tls.clone());
+    Some(Search {
+        cluster: cluster.clone(),
+        state: cluster.addresses.moving.clone()?,
+        client: PeerClient::with_dialer(Dialer::default(), ANSWER_TIMEOUT, local_address, tls),
+        sender: quorate_transport::Config {
+            server_version: args.config.platform().version.server.to_owned(),
+            ..quorate_transport::Config::new(MemberId(0), ClusterId(0))
+        },
+        remotes: args.remotes.to_vec(),
+        reported: Default::default(),
+    })
 }
 
 /// Starts the background tasks that the configuration enables, on the peers' runtime.
@@ -230,7 +255,7 @@ fn start_transport(
     let election_ms = ms(args.config.election_timeout());
     let timeout = Duration::from_millis(quorate_core::request_timeout_ms(election_ms));
     let dialer = Dialer::default();
-    let addresses = PeerAddresses::new(view.clone(), stored_move(args));
+    let addresses = PeerAddresses::new(view.clone(), args.moving.clone());
     let parts = Parts {
         receiver: Arc::new(message_handler(args, addresses.clone(), dialer.clone())),
         service: Arc::new(PeerService {
@@ -273,13 +298,6 @@ fn start_transport(
     })
 }
 
-/// Returns the move that the start has noted. If the note is unreadable, the move begins again.
-fn stored_move(args: &StartArgs<'_>) -> Option<Moved> {
-    let listed = args.config.healing().new_peer_urls.clone()?;
-    let stored: Moved = notes::read(&**args.disk, &args.config.data_dir, notes::MOVED);
-    Some(Moved { listed, ..stored })
-}
-
 /// Creates the handler that passes the transport's Raft messages and connection events to the raft loop.
 fn message_handler(
     args: &StartArgs<'_>,
@@ -306,8 +324,8 @@ fn message_handler(
 fn add_remotes(cluster: &ClusterClient, remotes: &[pb::Member]) {
     for member in remotes {
         let id = MemberId(member.id);
-        let urls = cluster.addresses.urls_among(remotes, id);
-        if cluster.transport.add_peer(id, &urls).is_err() {
+        let urls = &member.peer_ur_ls;
+        if cluster.transport.add_peer(id, urls).is_err() {
             tracing::warn!("remote-peer-id" = %id, ?urls, "cannot reach a member of the cluster");
         }
     }

@@ -88,6 +88,7 @@ pub(super) fn start<R: ReplySink + Send + 'static>(
         tls: &options.peer_tls,
         remotes: &dir.remotes,
         is_new: opened.is_new,
+        moving: dir.moving,
         insight: &insight,
     })?;
     let (feeds, feed_channels) = Feeds::new(queue.clone(), dir.disk.clone(), config.wal_dir());

@@ -15,7 +15,7 @@ use quorate_transport::{RejectReason, Transport};
 use quorate_wal::Identity;
 use tokio::sync::{Semaphore, oneshot, watch};
 
-use crate::config::Config;
+use crate::config::{Config, PeerUrlsByName};
 use crate::data_dir::reserve::plain_disk;
 use crate::data_dir::{store_history, store_loss};
 use crate::peers::ClusterClient;
@@ -36,6 +36,8 @@ pub(crate) struct Handshakes {
     disk: Arc<dyn Disk>,
     data_dir: PathBuf,
     token: u32,
+    /// The list of `--update-peer-urls`; empty without that flag.
+    new_peer_urls: Arc<PeerUrlsByName>,
     permits: Arc<Semaphore>,
     unstored: watch::Sender<Lineage>,
     /// True once the last lineage is stored. The lock lets one thread write at a time.
@@ -60,6 +62,7 @@ impl Handshakes {
             cluster,
             data_dir: config.data_dir.clone(),
             token: token_checksum(&config.initial_cluster_token),
+            new_peer_urls: Arc::new(config.healing().new_peer_urls.clone().unwrap_or_default()),
             permits: Arc::new(Semaphore::new(REQUESTS_MAX)),
             unstored: watch::Sender::new(lineage),
             has_ended: Arc::default(),
@@ -85,6 +88,7 @@ impl Handshakes {
     fn encode(&self, member: &Member) -> Bytes {
         encode_summary(&LineageSummary {
             token: Some(self.token),
+            new_peer_urls: Some(PeerUrlsByName::clone(&self.new_peer_urls)),
             ..member.history_summary()
         })
     }

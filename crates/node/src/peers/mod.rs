@@ -22,7 +22,7 @@
 //!
 //! Quorate members exchange their release and capabilities once per connection (`capabilities.rs`). Like all extensions to etcd's protocol,
 //! this uses `/quorate/` paths, never the Raft log.
-pub(crate) mod addresses;
+mod addresses;
 mod backup_report;
 pub(crate) mod capabilities;
 mod client;
@@ -48,7 +48,6 @@ use quorate_proto::raftpb::{Message, MessageType};
 use crate::storage::snapshot::SnapshotEncoder;
 
 pub use addresses::PeerAddresses;
-pub(crate) use addresses::parking_url;
 pub(crate) use backup_report::{BACKUP_TOPIC, OwnReport};
 pub use capabilities::Capabilities;
 pub(crate) use capabilities::PeerCapabilities;
@@ -83,7 +82,6 @@ impl PeerConnections {
         for change in std::mem::take(&mut actions.peers) {
             self.apply_peer_change(change);
         }
-        self.cluster.addresses.dial(&self.cluster.transport);
         if !actions.images.is_empty() {
             // `images` has the state to send for each snapshot message, in the same order.
             let is_snapshot = |message: &mut Message| message.r#type() == MessageType::MsgSnap;
@@ -107,14 +105,17 @@ impl PeerConnections {
         }
     }
 
-    /// Adds, updates or removes a peer in the transport. During a move to new peer URLs, `PeerAddresses::dial` adds and
-    /// updates the peers instead.
-    fn apply_peer_change(&self, change: PeerChange) {
+    /// Adds, updates or removes a peer in the transport.
+    fn apply_peer_change(&self, mut change: PeerChange) {
         let addresses = &self.cluster.addresses;
-        let changed = match &change {
-            PeerChange::Add { .. } | PeerChange::Update { .. } if addresses.replaces_urls() => {
-                Ok(())
+        if let PeerChange::Add { id, urls } | PeerChange::Update { id, urls } = &mut change {
+            *urls = addresses.dialed(*id, urls);
+            // The search of `--update-peer-urls` adds the peer once it is found.
+            if urls.is_empty() && addresses.moving.is_some() {
+                return;
             }
+        }
+        let changed = match &change {
             PeerChange::Add { id, urls } => self.cluster.transport.add_peer(*id, urls),
             PeerChange::Update { id, urls } => self.cluster.transport.update_peer(*id, urls),
             PeerChange::Remove { id } => {
@@ -123,7 +124,6 @@ impl PeerConnections {
             }
             PeerChange::Clear => {
                 self.cluster.transport.clear_peers();
-                addresses.forget_dialed();
                 Ok(())
             }
         };

@@ -15,14 +15,14 @@ use quorate_transport::{Newcomer, PeerClient, serve_as_newcomer};
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
-use super::Answer;
+use super::{Answer, Inquiry};
 use crate::config::Config;
 use crate::peers::{HANDSHAKE_TOPIC, decode_summary, encode_summary};
 use crate::start::Reply;
 use crate::start::initial_cluster::RunningCluster;
 
 /// Longest time for an answer, and the time that a member with data gives the others before it starts anyway.
-pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) const SHORT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The connections of a member that starts.
@@ -117,11 +117,15 @@ impl<'a> Asker<'a> {
         self.responder = None;
     }
 
-    /// Sets the responses.
-    pub(super) fn show(&mut self, is_empty: bool, summary: Option<&LineageSummary>) {
-        self.summary = summary.map(encode_summary).unwrap_or_default();
-        let handshake_response = summary.map(|_| (HANDSHAKE_TOPIC, self.summary.clone()));
-        self.newcomer.show(is_empty, handshake_response);
+    /// Sets the responses, and the lineage summary in the requests.
+    pub(super) fn show(&mut self, inquiry: &Inquiry) {
+        let summary = inquiry.summary.as_ref().map(encode_summary);
+        self.summary = summary
+            .clone()
+            .filter(|_| !inquiry.is_anonymous)
+            .unwrap_or_default();
+        let handshake_response = summary.map(|summary| (HANDSHAKE_TOPIC, summary));
+        self.newcomer.show(inquiry.is_new, handshake_response);
     }
 
     /// Returns the peer URLs of each member that has called.
@@ -150,12 +154,10 @@ impl<'a> Asker<'a> {
                 let sender = sender.clone();
                 let own_summary = self.summary.clone();
                 requests.spawn(async move {
-                    let (reply, summary) = ask(&client, sender, own_summary, &urls, timeout).await;
+                    let answer = ask_member(&client, sender, own_summary, urls, timeout).await;
                     Answer {
-                        urls,
                         is_caller,
-                        reply,
-                        summary,
+                        ..answer
                     }
                 });
             }
@@ -173,6 +175,23 @@ impl<'a> Asker<'a> {
         });
         answers.sort_by(|a, b| a.urls.cmp(&b.urls));
         answers
+    }
+}
+
+/// Asks the member at `urls`, as [`ask`] does.
+pub(crate) async fn ask_member(
+    client: &PeerClient,
+    sender: quorate_transport::Config,
+    own_summary: Bytes,
+    urls: Vec<String>,
+    timeout: Duration,
+) -> Answer {
+    let (reply, summary) = ask(client, sender, own_summary, &urls, timeout).await;
+    Answer {
+        urls,
+        is_caller: false,
+        reply,
+        summary,
     }
 }
 

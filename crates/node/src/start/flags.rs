@@ -3,14 +3,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use quorate_core::ClusterMember;
 use quorate_net::ms;
 
-use super::{Initial, Plan, mounts};
+use super::{Answer, Initial, Plan, Reply, mounts};
 use crate::config::{self, Config, InitialClusterConfig, PeerUrlsByName, url_texts};
 use crate::data_dir::bootstrap::{self, Start};
-use crate::data_dir::{DataCopy, Facts, Moved, Peer, SNAP_DIR};
+use crate::data_dir::{DataCopy, Facts, Peer, SNAP_DIR};
 use crate::error::StartError;
+use crate::healing::moves::{Move, is_same};
 use crate::start::initial_cluster::new_cluster;
 
 /// Time for which a member looks for the source of a repair.
@@ -180,125 +180,80 @@ impl Flags {
         }
     }
 
-    /// Returns the stored move, if it is the one that the flags ask for, and is recorded.
-    fn finished_move<'a>(&self, facts: &'a Facts) -> Option<&'a Moved> {
-        let moved = facts.moved.as_ref()?;
-        let listed = self.new_peer_urls.as_ref()?;
-        (moved.listed == *listed && moved.is_recorded).then_some(moved)
+    /// Returns the state with which the member `own_id` begins, if `--update-peer-urls` is set.
+    #[must_use]
+    pub fn new_move(&self, own_id: u64) -> Option<Move> {
+        let mut listed = self.new_peer_urls.clone()?;
+        let advertised = self.advertised_urls.clone();
+        // The list may be that of a move before this member's last `member update`.
+        if self.own_urls_difference.is_some() {
+            listed.insert(self.name.clone(), advertised.clone());
+        }
+        Some(Move::new(own_id, self.name.clone(), advertised, listed))
     }
 
-    /// Returns the new peer URLs of each other member, while a move is unfinished.
-    pub(super) fn moving_peers(&self, facts: &Facts) -> Option<BTreeSet<Vec<String>>> {
-        let listed = self.new_peer_urls.as_ref()?;
-        if self.finished_move(facts).is_some() {
-            return None;
-        }
-        let others = listed.iter().filter(|(name, _)| **name != self.name);
-        Some(others.map(|(_, urls)| urls.clone()).collect())
+    /// Returns the peer URLs of each other member in the list of `--update-peer-urls`.
+    pub(super) fn listed_peers(&self) -> impl Iterator<Item = &Vec<String>> {
+        let listed = self.new_peer_urls.iter().flatten();
+        listed
+            .filter(|(name, _)| **name != self.name)
+            .map(|(_, urls)| urls)
+    }
+
+    /// Returns true if `--update-peer-urls` is set, and the member with this `copy` has another address stored.
+    pub(super) fn has_moved(&self, copy: Option<&DataCopy>) -> bool {
+        let own = copy.and_then(|copy| copy.members.get(&copy.summary.member_id));
+        own.zip(self.new_move(0))
+            .is_some_and(|(own, state)| !state.is_own(&own.urls))
+    }
+
+    /// Returns true if an answer counts: with `--update-peer-urls`, a running member must know this one at its current address.
+    pub(super) fn accepts(&self, facts: &Facts, answer: &Answer) -> bool {
+        let copy = facts.copy.as_ref();
+        let Some(state) = self.new_move(copy.map_or(0, |copy| copy.summary.member_id)) else {
+            return true;
+        };
+        let is_listed = self.listed_peers().any(|urls| is_same(urls, &answer.urls));
+        let may_be_behind = is_listed && !self.has_moved(copy);
+        !matches!(answer.reply, Reply::Members(_)) || state.is_known_by(answer, may_be_behind)
     }
 
     /// Returns the reason why a plan must not run with `--update-peer-urls`, judged by the members in `facts`.
     pub(super) fn reason_not_to_move(&self, facts: &Facts, plan: Plan) -> Option<String> {
-        let no_copy = DataCopy::default();
-        let copy = facts.copy.as_ref().unwrap_or(&no_copy);
-        self.find_mistake_in_move(facts, plan, copy.summary.member_id, &copy.members)
-    }
-
-    /// Checks `--update-peer-urls` against the `members` in a directory of etcd, of which `facts` know nothing yet.
-    ///
-    /// # Errors
-    /// The reason for which the start would be refused after the conversion.
-    pub(super) fn check_move_from_etcd(
-        &self,
-        facts: &Facts,
-        own_id: u64,
-        members: &[ClusterMember],
-    ) -> Result<(), String> {
-        let members = members.iter().map(|m| (m.id, Peer::of(m))).collect();
-        match self.find_mistake_in_move(facts, Plan::TakeOver, own_id, &members) {
-            Some(reason) => Err(reason),
-            None => Ok(()),
-        }
-    }
-
-    /// Returns the reason why a plan must not run with `--update-peer-urls`: it would bootstrap a new cluster, the data
-    /// belongs to another member, or the flags have inconsistent or old addresses. Returns `None` without that flag,
-    /// and once the move is complete, unless the flags have yet another address for this member.
-    fn find_mistake_in_move(
-        &self,
-        facts: &Facts,
-        plan: Plan,
-        own_id: u64,
-        stored_members: &BTreeMap<u64, Peer>,
-    ) -> Option<String> {
-        let listed = self.new_peer_urls.as_ref()?;
-        let stored = stored_members.get(&own_id);
-        // While an update of this member is not committed, each address may be new.
-        let own_urls = BTreeSet::from_iter(&self.peer_urls);
-        let has_new_address = stored.is_some_and(|own| own.possible_urls() != own_urls);
-        if self.finished_move(facts).is_some() && !has_new_address {
-            return None;
-        }
-        if plan == Plan::Bootstrap {
+        if plan == Plan::Bootstrap && self.new_peer_urls.is_some() {
             return Some(NOTHING_TO_MOVE.to_owned());
         }
-        if let Some(own) = stored.filter(|own| !own.name.is_empty() && own.name != self.name) {
-            return Some(format!(
-                "--update-peer-urls finds members by name, but the data directory belongs to {:?}; mount this member's volume, or \
-                 correct --name",
-                own.name
-            ));
-        }
-        if let Some(difference) = &self.own_urls_difference {
-            return Some(format!(
-                "--update-peer-urls needs this member's new address in both flags: {difference}"
-            ));
-        }
-        // Once the move has begun, the stored URLs become the listed ones.
-        let has_begun = facts.moved.as_ref().is_some_and(|m| m.listed == *listed);
-        if has_begun || !has_new_address {
-            return None;
-        }
-        let unmoved = self.member_listed_at_stored_url(stored_members, listed)?;
-        Some(format!(
-            "--initial-cluster still has the old address of {unmoved:?}, which may belong to the cluster that this one was copied \
-             from; list a new address, or leave that member out"
-        ))
+        let copy = facts.copy.as_ref()?;
+        self.find_mistake_in_move(copy.summary.member_id, &copy.members)
     }
 
-    /// Returns the name of another member that is listed with one of its stored URLs. A stored member that has not
-    /// published its name may be any of the listed ones.
-    fn member_listed_at_stored_url<'a>(
+    /// Returns the reason why the member `own_id` with these `stored` members must not start with `--update-peer-urls`: it has
+    /// moved under another name, or only its list says that the cluster has moved.
+    pub(super) fn find_mistake_in_move(
         &self,
-        stored_members: &BTreeMap<u64, Peer>,
-        listed: &'a PeerUrlsByName,
-    ) -> Option<&'a str> {
-        for (name, urls) in listed.iter().filter(|(name, _)| **name != self.name) {
-            let is_unmoved = stored_members
-                .values()
-                .filter(|peer| peer.name == *name || peer.name.is_empty())
-                .flat_map(Peer::possible_urls)
-                .any(|url| urls.contains(url));
-            if is_unmoved {
-                return Some(name);
-            }
+        own_id: u64,
+        stored: &BTreeMap<u64, Peer>,
+    ) -> Option<String> {
+        let own = stored.get(&own_id)?;
+        if !self.new_move(own_id)?.is_own(&own.urls) {
+            let is_misnamed = !own.name.is_empty() && own.name != self.name;
+            return is_misnamed.then(|| {
+                format!(
+                    "--update-peer-urls finds members by name, but the data directory belongs to {:?}; mount this member's volume, \
+                     or correct --name",
+                    own.name
+                )
+            });
         }
-        None
-    }
-
-    /// Returns true if the member with these peer URLs may be dialed. During a move to new URLs, only the listed ones
-    /// may be; after it, all but those from before the move, which may lead to the cluster from which this one was
-    /// cloned.
-    ///
-    /// `PeerAddresses` has the same rule for a running member, which also knows the members behind the URLs.
-    pub(super) fn may_dial(&self, facts: &Facts, urls: &Vec<String>) -> bool {
-        if let Some(moved) = self.finished_move(facts) {
-            return moved.old.values().all(|old| old != urls);
-        }
-        match self.moving_peers(facts) {
-            Some(listed) => listed.contains(urls),
-            None => true,
-        }
+        // The original of a copy knows this member at the address that it still advertises.
+        let difference = self.own_urls_difference.as_ref()?;
+        let is_stored = |urls: &Vec<String>| stored.values().any(|peer| is_same(&peer.urls, urls));
+        let have_all_moved = !self.listed_peers().any(is_stored);
+        have_all_moved.then(|| {
+            format!(
+                "--update-peer-urls needs this member's new address in both flags: {difference}"
+            )
+        })
     }
 
     /// Returns true if this member is the one that restores a new cluster. The others take its state.
@@ -327,49 +282,33 @@ impl Flags {
 mod tests {
     use super::*;
 
-    fn peer(name: &str, url: &str) -> Peer {
-        Peer {
-            name: name.to_owned(),
-            urls: vec![url.to_owned()],
-            ..Peer::default()
-        }
-    }
-
-    /// Returns true if `m1` refuses to move to `new1`, with `m2` listed at `other_url`.
-    fn is_refused(stored: &[Peer], other_url: &str) -> bool {
-        let listed = PeerUrlsByName::from([
-            ("m1".to_owned(), vec!["new1".to_owned()]),
-            ("m2".to_owned(), vec![other_url.to_owned()]),
-        ]);
+    /// Returns true if `m1` is refused. It and `m2` are stored at `a` and `b`.
+    fn is_refused(advertised: &str, listed: [&str; 2]) -> bool {
+        let names = ["m1", "m2"].map(str::to_owned);
+        let urls = listed.map(|url| vec![url.to_owned()]);
         let flags = Flags {
             name: "m1".to_owned(),
-            peer_urls: vec!["new1".to_owned()],
-            new_peer_urls: Some(listed),
+            advertised_urls: vec![advertised.to_owned()],
+            new_peer_urls: Some(names.clone().into_iter().zip(urls).collect()),
+            own_urls_difference: (advertised != listed[0]).then(String::new),
             ..Flags::default()
         };
-        let members = (1..).zip(stored.iter().cloned()).collect();
-        let mistake = flags.find_mistake_in_move(&Facts::default(), Plan::Restart, 1, &members);
-        mistake.is_some()
-    }
-
-    #[test]
-    fn uncommitted_update_of_the_own_url_does_not_end_the_check_of_old_addresses() {
-        let updating = Peer {
-            earlier_urls: vec!["old1".to_owned()],
-            ..peer("m1", "new1")
+        let peer = |(name, url): (String, &str)| Peer {
+            name,
+            urls: vec![url.to_owned()],
+            is_learner: false,
         };
-        let stored = [updating, peer("m2", "old2")];
-        assert!(is_refused(&stored, "old2"));
-        assert!(!is_refused(&stored, "new2"));
-
-        let updated = [peer("m1", "new1"), peer("m2", "old2")];
-        assert!(!is_refused(&updated, "old2"));
+        let stored = (1..).zip(names.into_iter().zip(["a", "b"]).map(peer));
+        flags.find_mistake_in_move(1, &stored.collect()).is_some()
     }
 
     #[test]
-    fn old_address_of_a_member_without_a_name_is_refused() {
-        let stored = [peer("m1", "old1"), peer("", "old2")];
-        assert!(is_refused(&stored, "old2"));
-        assert!(!is_refused(&stored, "new2"));
+    fn only_a_moved_cluster_whose_member_advertises_its_old_address_is_refused() {
+        assert!(is_refused("a", ["x", "y"]));
+        assert!(!is_refused("x", ["x", "y"]));
+        assert!(!is_refused("x", ["x", "b"]));
+        // The member has moved alone, and its list is older than that.
+        assert!(!is_refused("x", ["a", "b"]));
+        assert!(!is_refused("a", ["earlier", "b"]));
     }
 }

@@ -11,10 +11,10 @@ use quorate_wal::Identity;
 use super::rejoin::{self, Admission};
 use super::repair::{self, RepairError};
 use super::step::{Inquiry, Step};
-use super::{Answer, Decision, Flags, LastFailure, Now, Plan, Planner, Refusal};
+use super::{Answer, Decision, Flags, LastFailure, Now, Plan, Planner, Refusal, Reply};
 use crate::data_dir::bootstrap::{self, Opened, Start, etcd_files};
 use crate::data_dir::force_new_cluster::{PLACEHOLDER_PEER_URL, update_peer_urls};
-use crate::data_dir::{Content, DataDir, Facts, Fault, recovery, store_loss};
+use crate::data_dir::{Content, DataDir, Facts, Fault, Peer, recovery, store_loss};
 use crate::error::StartError;
 use crate::extras::shadow::files;
 use crate::storage::restore::Restore;
@@ -124,6 +124,7 @@ impl StartMachine {
             targets: planner.targets(flags, facts),
             is_plain_restart: planner.is_plain_restart(flags, facts),
             is_new: planner.is_new(facts),
+            is_anonymous: flags.new_peer_urls.is_some(),
             summary: planner.summary(facts),
         }
     }
@@ -202,7 +203,13 @@ impl StartMachine {
     }
 
     /// Completes a [`Step::AskPeers`].
-    pub fn handle_answers(&mut self, answers: Vec<Answer>) -> Step {
+    pub fn handle_answers(&mut self, mut answers: Vec<Answer>) -> Step {
+        for answer in &mut answers {
+            if !self.flags.accepts(&self.facts, answer) {
+                answer.reply = Reply::Silent;
+                answer.summary = None;
+            }
+        }
         self.planner.handle_answers(answers);
         Step::Poll
     }
@@ -308,12 +315,14 @@ impl StartMachine {
     /// Returns the check of the flags that a [`Step::Convert`] must pass before it changes etcd's files.
     pub(super) fn conversion_check(&self) -> Box<MemberCheck<'static>> {
         let flags = self.flags.clone();
-        let facts = self.facts.clone();
         Box::new(move |own_id, members| {
             if flags.is_database_mounted {
                 return Err(MOUNTED_DATABASE.to_owned());
             }
-            flags.check_move_from_etcd(&facts, own_id, members)
+            let stored = members.iter().map(|m| (m.id, Peer::of(m))).collect();
+            flags
+                .find_mistake_in_move(own_id, &stored)
+                .map_or(Ok(()), Err)
         })
     }
 
@@ -440,7 +449,7 @@ impl StartMachine {
     /// Carries out a [`Step::Open`] on `disk`. The driver calls [`Self::handle_run`] if the member then runs.
     ///
     /// A survivor that forces a new cluster also takes the peer URLs of its flags. Afterwards, this records which
-    /// one-time flags have taken effect, and the state of a move to new peer URLs.
+    /// one-time flags have taken effect.
     ///
     /// # Errors
     /// Those of [`DataDir::open`].
@@ -453,7 +462,6 @@ impl StartMachine {
         restore: recovery::Restore,
     ) -> Result<(Opened, Lineage), bootstrap::Error> {
         let is_forced = plan == Plan::Force;
-        let joins = matches!(start, Start::Join { .. });
         let (mut opened, mut lineage) = dir.open(disk, start, is_forced, restore)?;
         // A restart does not need peer URLs in its flags, so the default URL must not replace the stored ones.
         let urls = &self.flags.peer_urls;
@@ -465,7 +473,6 @@ impl StartMachine {
             &self.facts,
             &Planner::forced(&self.flags, &self.facts, opened.is_new),
         )?;
-        dir.note_move(&self.facts, self.flags.new_peer_urls.as_ref(), joins)?;
         Ok((opened, lineage))
     }
 
@@ -513,7 +520,7 @@ mod tests {
     use std::convert::Infallible;
 
     use super::*;
-    use crate::start::{Initial, Reply};
+    use crate::start::Initial;
 
     const PAUSE_MS: usize = 500;
 

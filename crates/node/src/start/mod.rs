@@ -40,7 +40,7 @@ mod survey;
 mod table;
 
 pub use applicant::{Reply, Voter};
-pub(crate) use ask::Asker;
+pub(crate) use ask::{ANSWER_TIMEOUT, Asker, ask_member};
 pub use check::{Check, check};
 pub use flags::{FirstState, Flags};
 pub use machine::StartMachine;

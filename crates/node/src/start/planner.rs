@@ -12,6 +12,7 @@ use super::{
 };
 use crate::data_dir::bootstrap::Start;
 use crate::data_dir::{Content, Facts, Fault, Forced, Note};
+use crate::healing::moves::is_same;
 use crate::healing::rejoin::Request;
 use crate::start::Voter;
 use crate::start::applicant::{LISTEN_ELECTIONS, Step};
@@ -289,7 +290,8 @@ impl Planner {
     }
 
     /// Returns the peer URLs of each other member to query. A plain restart uses only those in its files, and those of
-    /// a move to new URLs. Other starts add those in the flags, of the last run, and of an unfinished rejoin.
+    /// `--update-peer-urls`. Other starts add those in the flags, of the last run, and of an unfinished rejoin. A member that has moved
+    /// uses only its list.
     pub(super) fn targets(&self, flags: &Flags, facts: &Facts) -> BTreeSet<Vec<String>> {
         let mut targets = BTreeSet::from_iter(facts.sources.iter().cloned());
         if let Some(copy) = &facts.copy {
@@ -303,8 +305,10 @@ impl Planner {
             targets.extend(flags.named.iter().chain(&self.peers).cloned());
             targets.extend(facts.note.iter().flat_map(|note| note.voters.clone()));
         }
-        targets.extend(flags.moving_peers(facts).unwrap_or_default());
-        targets.retain(|urls| flags.may_dial(facts, urls));
+        if flags.has_moved(facts.copy.as_ref()) {
+            targets.clear();
+        }
+        targets.extend(flags.listed_peers().cloned());
         let has_own_url = |urls: &[String]| urls.iter().any(|url| flags.peer_urls.contains(url));
         targets.retain(|urls| !urls.is_empty() && !has_own_url(urls));
         targets
@@ -501,11 +505,10 @@ impl Planner {
     ) -> (Repair, Option<&'a Answer>) {
         let Survey { flags, facts, .. } = survey;
         let attempt = &self.attempt;
-        let known_sources = match flags.moving_peers(facts) {
-            // During a move to new peer URLs, the stored ones must not be dialed.
-            Some(peers) if !facts.sources.is_empty() => Vec::from_iter(peers),
-            _ => facts.sources.clone(),
-        };
+        let mut known_sources = facts.sources.clone();
+        if !known_sources.is_empty() {
+            known_sources.extend(flags.listed_peers().cloned());
+        }
         let has_other_lineage = |urls: &Vec<String>| {
             survey
                 .running()
@@ -560,7 +563,7 @@ impl Planner {
         let applicant = self.applicant(flags, facts);
         let (replies, foreign_cluster_reason) = survey.replies();
         let without_voters = |place, reason: &str| (place, Vec::new(), reason.to_owned());
-        if flags.moving_peers(facts).is_some() && survey.is_listed_elsewhere() {
+        if flags.new_peer_urls.is_some() && survey.is_listed_elsewhere() {
             return without_voters(Place::Unclear, UNRECORDED_MOVE);
         }
         let mut voters = match applicant.next_step(&replies, waited_ms) {
@@ -577,9 +580,12 @@ impl Planner {
             }
             Step::Ask(voters) => voters,
         };
-        voters.retain(|voter| flags.may_dial(facts, &voter.peer_urls));
-        if voters.is_empty() && flags.new_peer_urls.is_some() {
-            return without_voters(Place::Unclear, UNRECORDED_MOVE);
+        if flags.new_peer_urls.is_some() {
+            // A stored URL that has not been asked may lead to the original of a copy.
+            voters.retain(|voter| survey.running().any(|a| is_same(&a.urls, &voter.peer_urls)));
+            if voters.is_empty() {
+                return without_voters(Place::Unclear, UNRECORDED_MOVE);
+            }
         }
         let is_in_flags = |voter: &Voter| flags.named.contains(&voter.peer_urls);
         let follows_flags = flags.follows && voters.iter().all(is_in_flags);

@@ -24,6 +24,7 @@ use crate::data_dir::{Content, DataDir, Facts, UNFINISHED_SALVAGE};
 use crate::error::{ExitReason, StartError};
 use crate::extras::backup::OpenArchive;
 use crate::extras::shadow::FirstCopy;
+use crate::healing::moves::Move;
 use crate::report::metrics::Metrics;
 use crate::start::checks;
 use crate::storage::warm_up::WarmUpGuard;
@@ -72,6 +73,8 @@ pub struct OpenedDir {
     pub(crate) is_forced: bool,
     /// The record of a member that runs as a shadow.
     pub(crate) shadow: Option<Record>,
+    /// The state of `--update-peer-urls`, if that is set.
+    pub(crate) moving: Option<Move>,
     pub(crate) leader_within_ms: Option<u64>,
     pub(crate) metrics: Metrics,
     pub(crate) warm_up: Option<WarmUpGuard>,

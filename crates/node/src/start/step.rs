@@ -54,6 +54,8 @@ pub struct Inquiry {
     pub is_plain_restart: bool,
     /// True if it has never had data, as far as it knows.
     pub is_new: bool,
+    /// True if its requests must not say who it is, because they may reach the cluster from which it was copied.
+    pub is_anonymous: bool,
     /// Its lineage summary, if it has data.
     pub summary: Option<LineageSummary>,
 }

@@ -40,6 +40,12 @@ impl Answer {
         }
     }
 
+    /// Returns its list of members, if it runs in this cluster.
+    #[must_use]
+    pub fn list_of(&self, cluster_id: u64) -> Option<&RunningCluster> {
+        self.list().filter(|list| list.cluster_id.0 == cluster_id)
+    }
+
     fn member(&self, id: u64) -> Option<&pb::Member> {
         self.list()?.members.iter().find(|m| m.id == id)
     }

@@ -1,5 +1,6 @@
 //! The page about a move to new addresses.
 
+use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
 use std::thread::sleep;
 use std::time::Duration;
@@ -42,6 +43,21 @@ fn occupy(urls: &[(String, String)]) -> Vec<TcpListener> {
 fn assert_never_called(listeners: &[TcpListener]) {
     for listener in listeners {
         assert!(listener.accept().is_err(), "{listener:?} was called");
+    }
+}
+
+/// Asserts that each call has only asked for the member list.
+#[track_caller]
+fn assert_only_asked(listeners: &[TcpListener]) {
+    for listener in listeners {
+        while let Ok((call, _)) = listener.accept() {
+            let mut request = String::new();
+            BufReader::new(call).read_line(&mut request).unwrap();
+            assert!(
+                request.is_empty() || request.starts_with("GET /members "),
+                "{request}"
+            );
+        }
     }
 }
 
@@ -202,11 +218,11 @@ fn member_that_comes_late_does_not_dial_an_unlisted_member_that_is_new_to_it() {
             wait_for("some members are not in", || site.log(*member));
         }
     }
-    assert_never_called(&original);
+    assert_only_asked(&original);
 }
 
 #[test]
-fn copy_whose_list_has_an_old_address_does_not_start() {
+fn copy_whose_list_has_an_old_address_only_asks_there() {
     let _turn = share_machine();
     let [_, start, _] = blocks(PAGE);
     let mut site = Site::start(3);
@@ -216,21 +232,42 @@ fn copy_whose_list_has_an_old_address_does_not_start() {
     let original = occupy(&old);
     let new = urls_in("http", "127.0.2");
     site.set_urls(vec![new[0].clone(), new[1].clone(), old[2].clone()]);
-    let refusal = site.on(1).try_run(&start).unwrap_err();
-    assert!(refusal.to_string().contains("still has the old address"));
-    assert_never_called(&original);
+    site.serve(1, &start);
+    site.serve(2, &start);
+    wait_until_recorded(&site, &[1, 2]);
+    site.stop(1);
+    site.stop(2);
+    assert_only_asked(&original);
+}
 
-    // A copy of the moved cluster has the flag and its list already.
-    site.set_urls(new.clone());
+#[test]
+fn member_keeps_its_address_while_the_others_move() {
+    let _turn = share_machine();
+    let [_, start, list] = blocks(PAGE);
+    let mut site = Site::start(3);
+    site.expect_value("first");
+    site.stop_all();
+    let mut urls = urls_in("http", "127.0.2");
+    urls[2] = site.urls()[2].clone();
+    site.set_urls(urls.clone());
     site.serve_all(&start);
     wait_until_recorded(&site, &[1, 2, 3]);
+    assert_listed(&site, &list, &urls);
+    site.expect_value("first");
+}
+
+#[test]
+fn member_that_advertises_its_old_address_in_a_moved_cluster_does_not_start() {
+    let _turn = share_machine();
+    let mut site = Site::start(3);
     site.stop_all();
-    let original = occupy(&new);
-    site.set("NEW_URL", &free_url());
-    let old_list = "quorate $FLAGS --update-peer-urls --listen-peer-urls $NEW_URL --initial-advertise-peer-urls $NEW_URL";
-    let refusal = site.on(1).try_run(&old_list.into()).unwrap_err();
+    let old_url = site.urls()[0].1.clone();
+    site.set("OLD_URL", &old_url);
+    site.set_urls(urls_in("http", "127.0.2"));
+    let start =
+        "timeout 30 quorate $FLAGS --update-peer-urls --initial-advertise-peer-urls $OLD_URL";
+    let refusal = site.on(1).try_run(&start.into()).unwrap_err();
     assert!(refusal.to_string().contains("new address in both flags"));
-    assert_never_called(&original);
 }
 
 #[test]
@@ -245,15 +282,11 @@ fn member_with_the_data_of_another_name_does_not_start() {
 }
 
 #[test]
-fn member_with_an_old_address_in_its_flags_or_without_data_does_not_start() {
+fn member_without_data_does_not_start() {
     let _turn = share_machine();
     let mut site = Site::start(1);
     site.stop_all();
-    site.set("NEW_URL", &free_url());
-    let old_list = "quorate $FLAGS --update-peer-urls --initial-advertise-peer-urls $NEW_URL";
-    let refusal = site.on(1).try_run(&old_list.into()).unwrap_err();
-    assert!(refusal.to_string().contains("new address in both flags"));
     let empty = "quorate $FLAGS --update-peer-urls --data-dir empty";
-    let refusal = site.try_run(&empty.into()).unwrap_err();
+    let refusal = site.on(1).try_run(&empty.into()).unwrap_err();
     assert!(refusal.to_string().contains("has no data to move"));
 }

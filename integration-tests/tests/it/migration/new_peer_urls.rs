@@ -31,17 +31,14 @@ fn mistaken_move_is_refused_before_the_conversion() {
     let new_places = [(); 2].map(|()| ServerSetup::new(&quorate()).unwrap());
     let [first_url, second_url] = new_places.each_ref().map(ServerSetup::peer_url);
 
-    for (name, other_url, reason) in [
-        ("typo", &second_url, "finds members by name"),
-        ("m0", &second.peer_url(), "still has the old address"),
-    ] {
-        let args = move_args(name, &first_url, "m1", other_url);
-        first = assert_refused(first, &args, reason);
-        let mut check = first.spawn_with(&["--check"]).unwrap();
-        wait_until("the end of the check", || check.poll().unwrap().is_some());
-        let report = check.log_since_start();
-        assert_has(&report, &["The member would not start", reason]);
-    }
+    let reason = "finds members by name";
+    let args = move_args("typo", &first_url, "m1", &second_url);
+    first = assert_refused(first, &args, reason);
+    let mut check = first.spawn_with(&["--check"]).unwrap();
+    wait_until("the end of the check", || check.poll().unwrap().is_some());
+    let report = check.log_since_start();
+    assert_has(&report, &["The member would not start", reason]);
+    drop(check);
 
     let first = with_args(first, &move_args("m0", &first_url, "m1", &second_url));
     let second = with_args(second, &move_args("m1", &second_url, "m0", &first_url));

@@ -165,7 +165,7 @@ impl Round<'_> {
         let facts = machine.facts();
         let targets = &inquiry.targets;
         let is_plain = inquiry.is_plain_restart;
-        self.asker.show(inquiry.is_new, inquiry.summary.as_ref());
+        self.asker.show(inquiry);
         let restarts_alone = is_plain && targets.is_empty();
         if !self.asker.is_listening() && !restarts_alone {
             let listeners = self.host.peer_listeners().map_err(StartError::Refused)?;
@@ -273,6 +273,7 @@ impl Round<'_> {
                 .map_err(StartError::Defragment)?;
         }
         let shadow = machine.facts().shadow.record.clone();
+        let moving = machine.flags().new_move(opened.member_id.0);
         machine.handle_run();
         self.starter.last_disk = Some(self.disk.clone());
         self.starter.cause = None;
@@ -288,6 +289,7 @@ impl Round<'_> {
             },
             is_forced: decision.plan == Plan::Force,
             shadow: shadow.filter(|record| record.promotion.is_none()),
+            moving,
             leader_within_ms: decision.leader_within_ms,
             metrics,
             warm_up,

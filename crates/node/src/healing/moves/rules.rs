@@ -1,0 +1,286 @@
+//! The decisions of a member with `--update-peer-urls`: whom it dials, and which URLs it records.
+//!
+//! An address is asked before it is used. The original of a copy knows this member at its old address, so it gets nothing but that
+//! question.
+//!
+//! | the member at a listed or a stored URL | is dialed |
+//! |---|---|
+//! | has this member's address in its member list, or in its own flag | yes |
+//! | does not list this member, and neither of the two has moved | yes: it is behind, or has removed this member |
+//! | cannot tell its flag, as etcd, and is not at the URL that it has stored for itself | unless the cluster responds at that URL too |
+//! | any other | no |
+//!
+//! Only a member whose own stored URL was outdated at its start records URLs. It replaces those that the members had then, so a late
+//! member undoes nothing. Its own comes last, so that its next start continues an interrupted move.
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_config::PeerUrlsByName;
+use quorate_proto::MemberId;
+use quorate_proto::etcdserverpb::Member;
+
+use crate::start::{Answer, Reply};
+
+/// New peer URLs of a member.
+pub type Update = (MemberId, Vec<String>);
+
+/// The state of a member with `--update-peer-urls`. Nothing of it is stored.
+#[derive(Clone, Debug)]
+pub struct Move {
+    own_id: u64,
+    name: String,
+    advertised: Vec<String>,
+    /// `--initial-cluster`. Its entry for this member leads to the advertised URLs.
+    listed: PeerUrlsByName,
+    phase: Phase,
+    /// URLs at which each other member has been found.
+    found: BTreeMap<u64, Vec<String>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Phase {
+    /// The member has not seen itself in its member list yet.
+    Unlisted,
+    /// Its stored URL was outdated. The map has the URLs from before the move, by member id.
+    Moving(BTreeMap<u64, Vec<String>>),
+    /// It has nothing to record.
+    Settled,
+}
+
+/// Conclusion from the answer at a URL.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Finding {
+    /// The wanted member does not respond there.
+    Absent,
+    /// It may be dialed there.
+    Found,
+    /// It may be dialed there, unless a member of the cluster responds at these URLs.
+    MovedFrom(Vec<String>),
+    /// It knows this member at another address, or not at all.
+    Unaware,
+}
+
+impl Move {
+    /// Creates the state of the member with this id, or with the id 0 if it has none yet.
+    #[must_use]
+    pub fn new(own_id: u64, name: String, advertised: Vec<String>, listed: PeerUrlsByName) -> Self {
+        Self {
+            own_id,
+            name,
+            advertised,
+            listed,
+            phase: Phase::Unlisted,
+            found: BTreeMap::new(),
+        }
+    }
+
+    /// Returns true if these peer URLs are this member's, as it advertises them or as its list spells them.
+    #[must_use]
+    pub fn is_own(&self, urls: &[String]) -> bool {
+        let spellings = self.listed.get(&self.name).into_iter();
+        spellings
+            .chain([&self.advertised])
+            .any(|own| is_same(own, urls))
+    }
+
+    /// Returns true if a running member knows this one at its current address. One that does not list it counts if it `may_be_behind`.
+    #[must_use]
+    pub fn is_known_by(&self, answer: &Answer, may_be_behind: bool) -> bool {
+        let Reply::Members(list) = &answer.reply else {
+            return false;
+        };
+        let flag = answer
+            .summary
+            .as_ref()
+            .and_then(|s| s.new_peer_urls.as_ref());
+        let in_flag = flag.and_then(|listed| listed.get(&self.name));
+        let is_this_one = |member: &&Member| member.id == self.own_id || member.name == self.name;
+        let entries = Vec::from_iter(list.members.iter().filter(is_this_one));
+        let mut known_urls = entries.iter().map(|m| &m.peer_ur_ls).chain(in_flag);
+        known_urls.any(|urls| self.is_own(urls)) || (may_be_behind && entries.is_empty())
+    }
+
+    /// Takes in the current member list. Returns true if that has begun a move.
+    pub fn observe(&mut self, members: &[Member]) -> bool {
+        let Some(own) = members.iter().find(|member| member.id == self.own_id) else {
+            return false;
+        };
+        let is_outdated = !self.is_own(&own.peer_ur_ls);
+        let is_first = self.phase == Phase::Unlisted;
+        if is_first {
+            self.phase = match is_outdated {
+                true => Phase::Moving(BTreeMap::new()),
+                false => Phase::Settled,
+            };
+        }
+        if is_outdated && let Phase::Moving(old) = &mut self.phase {
+            for member in members {
+                old.entry(member.id).or_insert(member.peer_ur_ls.clone());
+            }
+        }
+        is_first && is_outdated
+    }
+
+    /// Returns true if this member may still have URLs to record.
+    #[must_use]
+    pub fn is_moving(&self) -> bool {
+        matches!(self.phase, Phase::Moving(_))
+    }
+
+    /// Returns the URLs at which one of the `members` is asked, in that order.
+    #[must_use]
+    pub fn candidates(&self, members: &[Member], member: &Member) -> Vec<Vec<String>> {
+        let mut candidates = Vec::from_iter(self.listed_urls(members, member).cloned());
+        let may_be_current = self.phase != Phase::Unlisted && !self.has_old_urls(member);
+        if may_be_current
+            && !candidates
+                .iter()
+                .any(|urls| is_same(urls, &member.peer_ur_ls))
+        {
+            candidates.push(member.peer_ur_ls.clone());
+        }
+        candidates
+    }
+
+    /// Judges the `answer` at one of the [`Self::candidates`] of a `member` of the cluster `cluster_id`.
+    #[must_use]
+    pub fn judge(
+        &self,
+        cluster_id: u64,
+        members: &[Member],
+        member: &Member,
+        answer: &Answer,
+    ) -> Finding {
+        let Some(list) = answer.list_of(cluster_id) else {
+            return Finding::Absent;
+        };
+        if answer
+            .summary
+            .as_ref()
+            .is_some_and(|s| s.member_id != member.id)
+        {
+            return Finding::Absent;
+        }
+        let has_moved =
+            self.phase != Phase::Settled || self.outdated_urls(members, member).is_some();
+        if self.is_known_by(answer, !has_moved) {
+            return Finding::Found;
+        }
+        let tells_flag = answer
+            .summary
+            .as_ref()
+            .is_some_and(|s| s.new_peer_urls.is_some());
+        match list.members.iter().find(|its| its.id == member.id) {
+            Some(its) if !tells_flag && !is_same(&its.peer_ur_ls, &answer.urls) => {
+                Finding::MovedFrom(its.peer_ur_ls.clone())
+            }
+            _ => Finding::Unaware,
+        }
+    }
+
+    /// Records that a member is dialed at these URLs from now on. Returns false if it was already.
+    pub fn set_found(&mut self, id: MemberId, urls: &[String]) -> bool {
+        self.found.insert(id.0, urls.to_vec()).as_deref() != Some(urls)
+    }
+
+    /// Returns the URLs at which a member is dialed. There are none before it is found.
+    #[must_use]
+    pub fn urls_of(&self, id: MemberId) -> Vec<String> {
+        self.found.get(&id.0).cloned().unwrap_or_default()
+    }
+
+    /// Returns the update that this member must propose next, given the `members` after all committed changes.
+    pub fn next_update(&mut self, members: &[Member]) -> Option<Update> {
+        self.observe(members);
+        if !self.is_moving() {
+            return None;
+        }
+        let mut due = Vec::from_iter(members.iter().filter_map(|member| {
+            let urls = self.outdated_urls(members, member)?;
+            let may_replace = member.id == self.own_id || self.has_old_urls(member);
+            may_replace.then(|| (MemberId(member.id), urls.clone()))
+        }));
+        due.sort_by_key(|(id, _)| id.0 == self.own_id);
+        if due.is_empty() {
+            self.phase = Phase::Settled;
+        }
+        first_accepted(due, members)
+    }
+
+    /// Returns the `members` whose stored URLs are not known to be current. Without the flag, this member would dial those.
+    #[must_use]
+    pub fn unsettled(&self, members: &[Member]) -> Vec<MemberId> {
+        let is_settled = |member: &&Member| {
+            let stored = &member.peer_ur_ls;
+            let mut known = self
+                .listed_urls(members, member)
+                .into_iter()
+                .chain(self.found.get(&member.id));
+            known.any(|urls| is_same(urls, stored))
+                || (member.id == self.own_id && self.is_own(stored))
+        };
+        let unsettled = members.iter().filter(|member| !is_settled(member));
+        unsettled.map(|member| MemberId(member.id)).collect()
+    }
+
+    /// Returns true if a member has not got new URLs in this member's move yet.
+    fn has_old_urls(&self, member: &Member) -> bool {
+        let Phase::Moving(old) = &self.phase else {
+            return false;
+        };
+        old.get(&member.id) == Some(&member.peer_ur_ls)
+            || member.peer_ur_ls == [parking_url(MemberId(member.id))]
+    }
+
+    /// Returns the listed URLs of one of the `members`, if it has others stored.
+    fn outdated_urls(&self, members: &[Member], member: &Member) -> Option<&Vec<String>> {
+        let is_current = member.id == self.own_id && self.is_own(&member.peer_ur_ls);
+        let listed = self.listed_urls(members, member);
+        listed.filter(|urls| !is_current && !is_same(urls, &member.peer_ur_ls))
+    }
+
+    /// Returns the URLs that are listed under the name of one of the `members`. A name that two members have identifies neither. A
+    /// member that has not published its name yet is listed only if its URLs are.
+    fn listed_urls(&self, members: &[Member], member: &Member) -> Option<&Vec<String>> {
+        if member.id == self.own_id {
+            return self.listed.get(&self.name);
+        }
+        if member.name.is_empty() {
+            return self
+                .listed
+                .values()
+                .find(|urls| is_same(urls, &member.peer_ur_ls));
+        }
+        let namesakes = members.iter().filter(|other| other.name == member.name);
+        self.listed
+            .get(&member.name)
+            .filter(|_| namesakes.count() == 1)
+    }
+}
+
+/// Returns true if two lists have the same URLs, in any order.
+pub(crate) fn is_same(urls: &[String], others: &[String]) -> bool {
+    BTreeSet::from_iter(urls) == BTreeSet::from_iter(others)
+}
+
+/// Returns a URL that leads nowhere. A member has it while another one takes over its address.
+fn parking_url(id: MemberId) -> String {
+    format!("unix://moving-{id}:0")
+}
+
+/// Returns the first of the `due` updates that the cluster accepts now. It rejects a URL that another member has, so if members have
+/// swapped their addresses, one of them first gets a placeholder URL.
+fn first_accepted(due: Vec<Update>, members: &[Member]) -> Option<Update> {
+    // Returns another member that still has one of the update's URLs.
+    let blocker_of = |(id, urls): &Update| {
+        let has_one = |member: &&Member| member.peer_ur_ls.iter().any(|url| urls.contains(url));
+        members.iter().filter(|m| m.id != id.0).find(has_one)
+    };
+    if let Some(update) = due.iter().find(|update| blocker_of(update).is_none()) {
+        return Some(update.clone());
+    }
+    let id = MemberId(blocker_of(due.first()?)?.id);
+    Some((id, vec![parking_url(id)]))
+}
+
+#[cfg(test)]
+mod tests;

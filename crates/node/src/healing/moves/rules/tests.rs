@@ -1,0 +1,140 @@
+use quorate_core::LineageSummary;
+use quorate_proto::ClusterId;
+
+use super::*;
+use crate::start::initial_cluster::RunningCluster;
+
+const CLUSTER: u64 = 7;
+
+/// Returns the members `m1`, `m2` and so on, with these URLs.
+fn members(urls: &[&str]) -> Vec<Member> {
+    let member = |(id, url): (u64, &&str)| Member {
+        id,
+        name: format!("m{id}"),
+        peer_ur_ls: vec![(*url).to_owned()],
+        ..Member::default()
+    };
+    (1..).zip(urls).map(member).collect()
+}
+
+fn list(urls: &[&str]) -> PeerUrlsByName {
+    let members = members(urls).into_iter();
+    members.map(|m| (m.name, m.peer_ur_ls)).collect()
+}
+
+/// Returns the move of `m1` with this list, after a start with the `stored` members.
+fn started(listed: &[&str], stored: &[Member]) -> Move {
+    let advertised = vec![listed[0].to_owned()];
+    let mut state = Move::new(1, "m1".to_owned(), advertised, list(listed));
+    state.observe(stored);
+    state
+}
+
+/// Applies the updates of a move. Returns the ids of the updated members.
+fn apply_all(state: &mut Move, members: &mut [Member]) -> Vec<u64> {
+    let mut ids = Vec::new();
+    while let Some((id, urls)) = state.next_update(members) {
+        let is_taken = |other: &Member| other.id != id.0 && other.peer_ur_ls == urls;
+        assert!(!members.iter().any(is_taken), "{urls:?} in {members:?}");
+        let updated = members.iter_mut().find(|member| member.id == id.0);
+        updated.unwrap().peer_ur_ls = urls;
+        ids.push(id.0);
+        assert!(ids.len() <= 2 * members.len(), "{members:?}");
+    }
+    ids
+}
+
+/// Returns the answer of `m2` at `url`. Without a `flag` it runs etcd.
+fn answer(url: &str, members: Vec<Member>, flag: Option<&[&str]>) -> Answer {
+    Answer {
+        urls: vec![url.to_owned()],
+        is_caller: false,
+        reply: Reply::Members(RunningCluster {
+            cluster_id: ClusterId(CLUSTER),
+            members,
+        }),
+        summary: flag.map(|urls| LineageSummary {
+            member_id: 2,
+            new_peer_urls: Some(list(urls)),
+            ..LineageSummary::default()
+        }),
+    }
+}
+
+#[test]
+fn members_reach_any_addresses_including_those_of_each_other() {
+    let addresses = ["a", "b", "c", "x", "y", "z"];
+    for number in 0..addresses.len().pow(3) {
+        let new = [1, 6, 36].map(|step| addresses[number / step % addresses.len()]);
+        if new[0] == "a" || BTreeSet::from(new).len() < new.len() {
+            continue;
+        }
+        let mut stored = members(&["a", "b", "c"]);
+        assert!(apply_all(&mut started(&new, &stored), &mut stored).len() <= 4);
+        assert_eq!(stored, members(&new));
+    }
+}
+
+#[test]
+fn member_records_its_own_url_last_and_nothing_if_that_is_current() {
+    let mut stored = members(&["a", "b", "c"]);
+    let mut state = started(&["a", "y", "z"], &stored);
+    assert_eq!(apply_all(&mut state, &mut stored), [0; 0]);
+    assert_eq!(state.unsettled(&stored), [MemberId(2), MemberId(3)]);
+    let mut state = started(&["x", "y", "z"], &stored);
+    assert_eq!(apply_all(&mut state, &mut stored), [2, 3, 1]);
+    assert_eq!(state.unsettled(&stored), []);
+}
+
+#[test]
+fn late_member_does_not_undo_an_update() {
+    let mut state = started(&["x", "y", "z"], &members(&["a", "b", "c"]));
+    let caught_up = members(&["x", "y", "later"]);
+    assert_eq!(state.next_update(&caught_up), None);
+    assert_eq!(
+        state.candidates(&caught_up, &caught_up[2]),
+        [["z"], ["later"]]
+    );
+}
+
+#[test]
+fn name_of_two_members_updates_neither() {
+    let mut stored = members(&["a", "b", "c"]);
+    stored[2].name = "m2".to_owned();
+    let mut state = started(&["x", "y"], &stored);
+    assert_eq!(apply_all(&mut state, &mut stored), [1]);
+}
+
+#[test]
+fn only_a_peer_that_knows_the_current_address_is_dialed() {
+    let old = members(&["a", "b"]);
+    let new = members(&["x", "y"]);
+    let no_flag: Option<&[&str]> = Some(&[]);
+    let state = started(&["x", "y"], &old);
+    assert_eq!(state.candidates(&old, &old[1]), [["y"]]);
+    for (answer, finding) in [
+        (answer("y", old.clone(), Some(&["x", "y"])), Finding::Found),
+        (answer("y", new.clone(), None), Finding::Found),
+        (answer("y", old.clone(), no_flag), Finding::Unaware),
+        (answer("y", old[1..].to_vec(), no_flag), Finding::Unaware),
+        (answer("b", old.clone(), None), Finding::Unaware),
+        (
+            answer("y", old.clone(), None),
+            Finding::MovedFrom(vec!["b".to_owned()]),
+        ),
+    ] {
+        assert_eq!(
+            state.judge(CLUSTER, &old, &old[1], &answer),
+            finding,
+            "{answer:?}"
+        );
+        assert_eq!(state.judge(8, &old, &old[1], &answer), Finding::Absent);
+    }
+
+    let behind = answer("y", new[1..].to_vec(), no_flag);
+    let settled = started(&["x", "y"], &new);
+    assert_eq!(
+        settled.judge(CLUSTER, &new, &new[1], &behind),
+        Finding::Found
+    );
+}

@@ -12,12 +12,12 @@
 //! | forcing | a branch for each removal of a member |
 //! | a majority that was rolled back | a branch that begins where the other history has entries of an earlier one |
 //!
-//! A history that came from etcd or an earlier release, or has very many terms, does not know its beginning. It knows instead which
+//! A history that came from etcd or an earlier release does not know its beginning. It knows instead which
 //! members have reached its known part. If one of these shows a short history that begins at an origin, that has begun anew.
 //!
-//! A lineage is stored as a fingerprint of the state before the first leader, followed by the last 256 branches. Each member derives it
+//! A lineage is stored as a fingerprint of the state before the first leader, followed by all its branches. Each member derives it
 //! from its own Raft log, so the log remains etcd-compatible, and existing clusters need no migration. Comparing two lineages has four
-//! outcomes: contained, ahead, different or unknown. Members exchange them at `/quorate/story` (`member/introductions.rs`).
+//! outcomes: contained, ahead, different or unknown. Members exchange excerpts at `/quorate/story` (`member/introductions.rs`).
 use std::collections::BTreeSet;
 
 use prost::Message as _;
@@ -31,6 +31,7 @@ use crate::ids::first_u64;
 use crate::internal_raft_request::{self, Content};
 
 mod custody;
+mod excerpt;
 mod origin;
 mod summary;
 #[cfg(test)]
@@ -40,8 +41,6 @@ pub use custody::{Custody, OwnData};
 pub use origin::Origin;
 pub use summary::LineageSummary;
 
-/// Number of branches that are kept.
-const BRANCHES_MAX: usize = 256;
 /// Number of witnesses that are kept.
 const WITNESSES_MAX: usize = 64;
 
@@ -300,21 +299,10 @@ impl Lineage {
                 last: step.index,
                 begun: now(),
             });
-            self.trim();
         } else if let Some(branch) = branch_of_term {
             branch.last = step.index;
         }
         begins_branch
-    }
-
-    /// Drops the oldest branches beyond [`BRANCHES_MAX`]. The witnesses go too, because they may have had only those.
-    fn trim(&mut self) {
-        let excess = self.branches.len().saturating_sub(BRANCHES_MAX);
-        self.branches.drain(..excess);
-        if excess > 0 {
-            self.is_whole = false;
-            self.witnesses = BTreeSet::new();
-        }
     }
 
     /// Advances to an entry without seeing those before it, as after a snapshot. If the entry has the term of the newest
@@ -355,23 +343,23 @@ impl Lineage {
         if self.is_whole {
             return false;
         }
-        let Some(first) = self.branches.first() else {
+        let Some(position) = self.branches.first().and_then(|own| other.position_of(own)) else {
             return false;
         };
-        let Some(position) = other
-            .branches
-            .iter()
-            .position(|branch| branch.id == first.id)
-        else {
-            return false;
-        };
-        let before = self.clone();
+        let before = (self.branches.len(), self.origin, self.is_whole);
         let earlier_branches = &other.branches[..position];
         self.branches.splice(..0, earlier_branches.iter().copied());
         self.origin = self.origin.or(other.origin);
         self.is_whole = other.is_whole;
-        self.trim();
-        *self != before
+        (self.branches.len(), self.origin, self.is_whole) != before
+    }
+
+    /// Returns the position of the branch that begins with the same entry as `branch`.
+    fn position_of(&self, branch: &Branch) -> Option<usize> {
+        let found = self
+            .branches
+            .binary_search_by_key(&branch.first, |own| own.first);
+        found.ok().filter(|at| self.branches[*at].id == branch.id)
     }
 
     /// Records the owner of `other` as a witness, if this lineage is incomplete and the two share a branch. Returns
@@ -386,6 +374,11 @@ impl Lineage {
             return false;
         }
         self.witnesses.insert(other.owner)
+    }
+
+    /// Returns true if no branch is missing.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.is_whole
     }
 
     /// Returns true if this lineage can be distinguished from one that has started over: it is complete or has a
@@ -519,8 +512,8 @@ impl Lineage {
         let overlaps = !has_other_origin && other.known_from() <= self.index;
         let from = if overlaps { other.known_from() } else { 0 };
         let other_contains = |branch: &Branch| {
-            let mut candidates = other.branches.iter();
-            candidates.any(|candidate| candidate.id == branch.id && candidate.last >= branch.last)
+            let position = other.position_of(branch);
+            position.is_some_and(|at| other.branches[at].last >= branch.last)
         };
         self.between(from, u64::MAX)
             .find(|branch| !other_contains(branch))
@@ -538,7 +531,7 @@ impl Lineage {
     pub fn shares_a_branch(&self, other: &Self) -> bool {
         self.branches
             .iter()
-            .any(|own| other.branches.iter().any(|b| b.id == own.id))
+            .any(|own| other.position_of(own).is_some())
     }
 
     /// Returns true if the lineage began with a backup.

@@ -20,6 +20,8 @@ pub struct Thresholds {
     pub recent_digests: usize,
     /// Maximum number of voters with which raft starts without a joint configuration.
     pub few_voters: usize,
+    /// Number of branches in an excerpt of a lineage. At least 2.
+    pub excerpt_branches: usize,
 }
 
 impl Default for Thresholds {
@@ -33,6 +35,7 @@ impl Default for Thresholds {
             abandoned_authors: 16_384,
             recent_digests: 65_536,
             few_voters: 64,
+            excerpt_branches: 256,
         }
     }
 }

@@ -211,12 +211,12 @@ impl Host {
         Some(&mut self.machine.running.as_mut()?.member)
     }
 
-    /// Returns the lineage summary of its running member.
-    pub(super) fn history_summary(&self) -> Option<LineageSummary> {
+    /// Returns the lineage summary of its running member, for a response if there is an `asker`.
+    pub(super) fn history_summary(&self, asker: Option<&LineageSummary>) -> Option<LineageSummary> {
         Some(LineageSummary {
             token: Some(quorate_node::token_checksum(&self.flags.token)),
             new_peer_urls: Some(self.flags.new_peer_urls.clone().unwrap_or_default()),
-            ..self.member()?.history_summary()
+            ..self.member()?.history_summary_for(asker)
         })
     }
 

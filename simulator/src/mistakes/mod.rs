@@ -26,7 +26,7 @@ mod voter;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_core::{SubmitResult, Token};
+use quorate_core::{SubmitResult, Thresholds, Token};
 
 use self::crash_points::CrashPoints;
 use self::host::{Host, Process};
@@ -98,6 +98,12 @@ impl Run {
             catchup_entries: random.choose(&[2, 20]),
             flush_ms: random.choose(&[300, 2_000, 5_000]),
             small_flush_ms: Random::for_purpose(seed, "flushes").choose(&[1_000, 5_000]),
+            thresholds: Thresholds {
+                excerpt_branches: Random::for_purpose(seed, "excerpts")
+                    .pick(&[2, 2, 4, 256])
+                    .unwrap_or(2),
+                ..Thresholds::default()
+            },
             ..Limits::default()
         };
         let count = random.choose(&[3, 3, 3, 3, 3, 5]);

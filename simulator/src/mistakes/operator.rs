@@ -412,7 +412,7 @@ impl Run {
             // A member that has only the note of a rejoin sends no lineage summary.
             let awaits_rejoin = host.shown.is_some() && host.state.facts().note.is_some();
             if host
-                .history_summary()
+                .history_summary(None)
                 .or(stopped)
                 .map_or(awaits_rejoin && replaces, is_apart)
             {

@@ -118,7 +118,13 @@ impl Run {
         };
         let members = running.member.status().members();
         if let Some(history) = running.take_unstored_history() {
-            let _ = store_history(&host.machine.disk, dir, own, &history);
+            let _ = store_history(
+                &host.machine.disk,
+                dir,
+                own,
+                &history,
+                host.machine.limits.thresholds.excerpt_branches,
+            );
         }
         let others = members
             .iter()
@@ -362,10 +368,10 @@ impl Run {
             self.reaches(number, *to) && self.hosts[to].machine.cluster_id == machine.cluster_id
         });
         let told = to
-            .zip(self.hosts[&number].history_summary())
+            .zip(self.hosts[&number].history_summary(None))
             .and_then(|(to, own)| {
                 self.host(to).member_mut()?.handle_history_summary(&own);
-                self.hosts[&to].history_summary()
+                self.hosts[&to].history_summary(Some(&own))
             });
         if let Some(member) = self.host(number).member_mut() {
             member.handle_introduction(id, told.map_or(Introduction::Failed, Introduction::Told));
@@ -434,7 +440,7 @@ impl Run {
         for number in self.numbers() {
             let history = self.hosts[&number]
                 .member()
-                .map(|member| member.history_summary().history);
+                .and_then(|member| member.lineage());
             self.may_mix |=
                 history.is_some_and(|h| !h.has_identity() && h.index > 0) || !self.has_handshakes;
             let leader = self
@@ -447,8 +453,7 @@ impl Run {
                 let text = format!("m{number} follows m{leader}, and has other keys");
                 return Err(Violation::new("histories do not mix", text));
             }
-            let [own, its] = [number, leader]
-                .map(|n| self.hosts[&n].member().map(|m| m.history_summary().history));
+            let [own, its] = [number, leader].map(|n| self.hosts[&n].member().map(|m| m.lineage()));
             let why = format!("its state differs; it has {own:?}, and m{leader} has {its:?}");
             self.exit(number, LastFailure::Divergence, &why)?;
         }

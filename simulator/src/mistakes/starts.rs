@@ -2,7 +2,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_core::{HasStarted as _, LineageSummary, RowEncoder};
+use quorate_core::{HasStarted as _, RowEncoder};
 use quorate_disk::Disk;
 use quorate_node::StartError;
 use quorate_node::bootstrap::{InstallError, Start};
@@ -166,14 +166,15 @@ impl Run {
             .member()
             .map(|m| m.status().members())
             .unwrap_or_default();
-        if let Some(LineageSummary { history, .. }) =
-            host.history_summary().filter(|s| s.history.index > 0)
-        {
+        let lineage = host.member().and_then(|member| member.lineage());
+        if let Some(lineage) = lineage.filter(|lineage| lineage.index > 0) {
+            let count = host.machine.limits.thresholds.excerpt_branches;
             let _ = store_history(
                 &host.machine.disk,
                 Path::new(DATA_DIR),
                 host.identity(),
-                &history,
+                lineage,
+                count,
             );
         }
         host.end(None, 0);
@@ -229,16 +230,19 @@ impl Run {
         let host = to
             .filter(|to| self.reaches(number, *to))
             .and_then(|to| self.hosts.get(&to));
+        let asker = &self.hosts[&number];
+        let count = asker.machine.limits.thresholds.excerpt_branches;
+        let request = asker.shown.as_ref().and_then(|shown| shown.request(count));
         let (reply, summary) = match host.map(|host| (host, host.member(), &host.shown)) {
             Some((host, Some(member), _)) => {
                 let list = RunningCluster {
                     cluster_id: member.status().cluster_id(),
                     members: member.status().members().to_vec(),
                 };
-                (Reply::Members(list), host.history_summary())
+                (Reply::Members(list), host.history_summary(request.as_ref()))
             }
             Some((_, None, Some(shown))) if shown.is_new => (Reply::NotStarted, None),
-            Some((_, None, Some(shown))) => (Reply::Silent, shown.summary.clone()),
+            Some((_, None, Some(shown))) => (Reply::Silent, shown.response(count)),
             _ => (Reply::Silent, None),
         };
         let summary = summary.filter(|_| self.has_handshakes);

@@ -234,7 +234,8 @@ impl RunningMember {
 
     /// Returns the history if it must be stored.
     pub(crate) fn take_unstored_history(&mut self) -> Option<quorate_core::Lineage> {
-        std::mem::take(&mut self.is_history_unstored).then(|| self.member.history_summary().history)
+        let is_unstored = std::mem::take(&mut self.is_history_unstored);
+        self.member.lineage().filter(|_| is_unstored).cloned()
     }
 
     pub(crate) fn change_peer(&mut self, change: PeerChange) {

@@ -32,7 +32,7 @@ impl World {
         let peer = to.and_then(|to| self.running(to));
         let told = peer.map(|peer| {
             peer.member.handle_history_summary(&own);
-            Introduction::Told(peer.member.history_summary())
+            Introduction::Told(peer.member.history_summary_for(Some(&own)))
         });
         if let Some(running) = self.running(number) {
             running
@@ -47,7 +47,14 @@ impl Machine {
     pub(super) fn store_history(&mut self) {
         let running = self.running.as_mut();
         if let Some(history) = running.and_then(|r| r.take_unstored_history()) {
-            let _ = store_history(&self.disk, Path::new(DATA_DIR), self.identity(), &history);
+            let count = self.limits.thresholds.excerpt_branches;
+            let _ = store_history(
+                &self.disk,
+                Path::new(DATA_DIR),
+                self.identity(),
+                &history,
+                count,
+            );
         }
     }
 

@@ -1,6 +1,7 @@
 //! A process without a running member. It drives the real [`StartMachine`].
 use std::convert::Infallible;
 
+use quorate_core::LineageSummary;
 use quorate_disk::CrashPolicy;
 use quorate_node::StartError;
 use quorate_node::data_dir::{DataDir, Facts};
@@ -268,10 +269,12 @@ impl World {
     fn ask_others(&mut self, starting: &Starting, inquiry: Inquiry) -> Vec<Answer> {
         let Starting { number, twin, .. } = starting;
         let last = starting.state.last_failure();
+        let count = self.plan.limits.thresholds.excerpt_branches;
+        let request = inquiry.request(count);
         let shown = Shown {
             is_new: inquiry.is_new,
             is_damaged: last.needs_repair() && last != LastFailure::Divergence,
-            summary: inquiry.summary,
+            summary: inquiry.response(count),
         };
         if let Some(machine) = self.machines.get_mut(number).filter(|_| twin.is_none()) {
             machine.shown = Some(shown);
@@ -297,7 +300,7 @@ impl World {
             .map(|urls| (urls.clone(), false))
             .chain(callers);
         asked
-            .map(|(urls, is_caller)| self.answer(*number, urls, is_caller))
+            .map(|(urls, is_caller)| self.answer(*number, request.as_ref(), urls, is_caller))
             .collect()
     }
 
@@ -308,7 +311,13 @@ impl World {
         is_awake && !is_cut(number, to) && !is_cut(to, number)
     }
 
-    fn answer(&self, number: u64, urls: Vec<String>, is_caller: bool) -> Answer {
+    fn answer(
+        &self,
+        number: u64,
+        request: Option<&LineageSummary>,
+        urls: Vec<String>,
+        is_caller: bool,
+    ) -> Answer {
         let to = urls.iter().find_map(|url| machine_at(url));
         let machine = to
             .filter(|to| self.responds(number, *to))
@@ -319,7 +328,10 @@ impl World {
                     cluster_id: member.status().cluster_id(),
                     members: member.status().members().to_vec(),
                 };
-                (Reply::Members(list), Some(member.history_summary()))
+                (
+                    Reply::Members(list),
+                    Some(member.history_summary_for(request)),
+                )
             }
             Some((None, Some(shown))) if shown.is_new => (Reply::NotStarted, None),
             Some((None, Some(shown))) => (Reply::Silent, shown.summary.clone()),

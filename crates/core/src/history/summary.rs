@@ -17,8 +17,16 @@ pub struct LineageSummary {
     pub member_id: u64,
     /// Its first peer URL, for reports. It is empty if that is unknown.
     pub peer_url: String,
-    /// Its lineage.
+    /// Its lineage, or in a message an excerpt of that.
     pub history: Lineage,
+    /// Index at which its lineage ends, if `history` is an excerpt.
+    pub last_index: u64,
+    /// True if it knows branches before that excerpt.
+    pub omits_branches: bool,
+    /// Its oldest branch, if that is not the first of the history.
+    pub lacks_before: Option<Branch>,
+    /// In a response, the excerpt that ends with the branch in the request's `lacks_before`.
+    pub earlier: Option<Lineage>,
     /// Its current revision; 0 if its database cannot be read.
     pub revision: i64,
     /// Number of clients' requests in its log that this revision does not include yet.
@@ -50,7 +58,7 @@ impl LineageSummary {
     #[must_use]
     pub fn describe(&self, other: &Lineage) -> String {
         let revision = self.revision;
-        let index = self.history.index;
+        let index = self.end();
         let end = if revision == 0 {
             format!("has no readable database, and ends at entry {index}")
         } else if self.later_writes == 0 {

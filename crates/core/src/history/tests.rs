@@ -157,18 +157,71 @@ fn parting_is_the_first_branch_that_the_other_lacks() {
     );
 }
 
-#[test]
-fn very_old_copy_is_unknown() {
-    let old = founded("+2a");
-    let mut long = founded("+2a");
+/// Returns `lineage` after so many further terms with one request each.
+fn aged(mut lineage: Lineage, terms: u64) -> Lineage {
     let mut entry = log("+2a").remove(2);
-    for _ in 0..BRANCHES_MAX {
-        entry.index += 1;
-        entry.term += 1;
-        long.extend(std::slice::from_ref(&entry), u64::MAX);
+    for _ in 0..terms {
+        entry.index = lineage.index + 1;
+        entry.term = lineage.term + 1;
+        lineage.extend(std::slice::from_ref(&entry), u64::MAX);
     }
-    assert_eq!(long.branches.len(), BRANCHES_MAX);
-    assert_eq!(old.relation_to(&long), Unknown);
+    lineage
+}
+
+/// Returns the response of the member with the lineage `own` to the one with the lineage `asker`, as that receives it.
+fn response(own: &Lineage, asker: &Lineage) -> LineageSummary {
+    let count = crate::Thresholds::default().excerpt_branches;
+    let request = LineageSummary::default().with_excerpts(asker, count, None);
+    let response = LineageSummary::default().with_excerpts(own, count, Some(&request));
+    let json = serde_json::to_vec(&response).unwrap();
+    assert!(json.len() < 200 << 10);
+    serde_json::from_slice(&json).unwrap()
+}
+
+#[test]
+fn copy_from_100_000_terms_ago_is_still_compared() {
+    let early = aged(founded("+2a"), 1_000);
+    let cluster = aged(early.clone(), 100_000);
+    let request = LineageSummary::default().with_excerpts(&cluster, 256, None);
+    assert!(request.is_beyond(&early));
+    let mut rolled_back = early.clone();
+    rolled_back.skip_to(early.index + 1, early.term);
+    let founded_again = aged(founded("+2x"), 0);
+    for (copy, relation) in [
+        (early, Contained),
+        (aged(rolled_back, 300), Another),
+        (founded_again, Another),
+    ] {
+        let told = response(&cluster, &copy);
+        assert_eq!(copy.relation_to(&told.history), relation);
+        assert_eq!(told.end(), cluster.index);
+        let told = response(&copy, &cluster);
+        assert_eq!(
+            cluster.is_in_line_with(&told.history),
+            Some(relation == Contained)
+        );
+    }
+}
+
+#[test]
+fn new_member_gets_all_branches_page_by_page() {
+    let cluster = aged(founded("+2a"), 100_000);
+    let mut new = cluster.newest(1);
+    while let Some(page) = response(&cluster, &new).earlier {
+        assert!(new.complete_from(&page));
+    }
+    assert!(new == cluster);
+}
+
+#[test]
+fn newest_branches_join_an_older_version_of_their_lineage() {
+    let older = aged(founded("+2a"), 20);
+    for (terms, is_whole) in [(0, true), (7, true), (8, false)] {
+        let current = aged(older.clone(), terms);
+        let mut joined = current.newest(8);
+        joined.join(&older);
+        assert_eq!(joined == current, is_whole);
+    }
 }
 
 #[test]

@@ -6,6 +6,7 @@
 //! | the peer | its messages | this member |
 //! |---|---|---|
 //! | is not introduced | are dropped, except the proposals of a peer that was introduced before | asks it, connected or not |
+//! | is so far ahead that its excerpt cannot be compared | are treated as before | asks it for an earlier excerpt |
 //! | is in line, or too little is known | pass | takes no votes while its own log ends before the commit index of such a voter |
 //! | sends no lineage summary, or cannot be asked for [`PATIENCE_MS`] although it is connected | pass | |
 //! | has another lineage, and this member has no client's data, and lists the peer or is the only voter | are dropped | stops |
@@ -178,24 +179,36 @@ impl Member {
         std::mem::take(&mut state.is_unstored).then(|| state.lineage.clone())
     }
 
+    /// Returns the lineage with all its branches, unless the member does not keep one.
+    pub fn lineage(&self) -> Option<&Lineage> {
+        Some(&self.introductions.as_ref()?.lineage)
+    }
+
     /// Returns the lineage summary that this member sends to its peers.
     pub fn history_summary(&self) -> LineageSummary {
-        let lineage = self.introductions.as_ref().map(|state| &state.lineage);
+        self.history_summary_for(None)
+    }
+
+    /// Returns the lineage summary with which this member responds to a request that has the summary `asker`.
+    pub fn history_summary_for(&self, asker: Option<&LineageSummary>) -> LineageSummary {
         let own_member = self.stores.cluster.member(self.config.member_id.0);
         let peer_url = own_member.and_then(|member| member.peer_urls.first());
-        LineageSummary {
+        let summary = LineageSummary {
             peer_url: peer_url.cloned().unwrap_or_default(),
             cluster_id: self.config.cluster_id.0,
             member_id: self.config.member_id.0,
-            history: lineage.cloned().unwrap_or_default(),
             revision: self.stores.kv.current_revision(),
-            later_writes: 0,
             is_running: true,
             may_vote: !self.is_suspended(),
             has_leader: self.has_live_leader() && !self.data_loss.is_failure_scheduled(),
             is_sole_voter: self.is_sole_voter(),
-            token: None,
-            new_peer_urls: None,
+            ..LineageSummary::default()
+        };
+        match self.lineage() {
+            Some(lineage) => {
+                summary.with_excerpts(lineage, self.thresholds.excerpt_branches, asker)
+            }
+            None => summary,
         }
     }
 
@@ -252,16 +265,25 @@ impl Member {
         if !summary.is_running {
             return self.note_starting_peer(summary);
         }
-        self.learn_from(summary);
+        let has_grown = self.learn_from(summary);
         let custody = self.judge_own_data(|own| own.custody_of(&summary.history));
         let Some(state) = &mut self.introductions else {
             return;
         };
         let is_in_line = state.lineage.is_in_line_with(&summary.history);
         let description = summary.describe(&state.lineage);
+        let is_beyond = summary.is_beyond(&state.lineage);
         let Some(peer) = state.peer(id, members) else {
             return;
         };
+        // The next response has a further excerpt.
+        peer.is_stale |= is_beyond || has_grown;
+        if is_beyond {
+            return state.ask(id, now_ms, self.config.tick_ms);
+        }
+        if has_grown {
+            peer.asked_ms = None;
+        }
         peer.custody = custody;
         peer.suspended_until_ms = match summary.may_vote {
             true => 0,
@@ -279,7 +301,7 @@ impl Member {
         peer.is_down = false;
         peer.has_leader = summary.has_leader;
         peer.set_url(&summary.peer_url);
-        peer.commit_index = summary.history.index;
+        peer.commit_index = summary.end();
         peer.acquaintance = match is_in_line {
             Some(true) => Acquaintance::InLine,
             None => Acquaintance::Unproven,
@@ -298,21 +320,26 @@ impl Member {
 }
 
 impl Member {
-    /// Adds to this member's lineage what that of a peer shows about it.
-    fn learn_from(&mut self, summary: &LineageSummary) {
+    /// Adds to this member's lineage what that of a peer shows about it. Returns true if the lineage has gained branches, and still
+    /// lacks its beginning.
+    fn learn_from(&mut self, summary: &LineageSummary) -> bool {
         let raft = &self.node.raft;
         let Some(state) = &mut self.introductions else {
-            return;
+            return false;
         };
         let lineage = &mut state.lineage;
+        let known_branches = lineage.branches.len();
         // The leader's lineage is adopted only after this member has applied an entry since its start. The term alone
         // is no proof that the leader continues this lineage, because two lineages can have the same term.
         let is_of_leader = summary.member_id == raft.leader_id && lineage.term == raft.term;
         if is_of_leader && lineage.index > state.start_index {
             state.is_unstored |= lineage.adopt(&summary.history);
         }
-        state.is_unstored |= lineage.complete_from(&summary.history);
+        for excerpt in summary.earlier.iter().chain([&summary.history]) {
+            state.is_unstored |= lineage.complete_from(excerpt);
+        }
         state.is_unstored |= lineage.add_witness(&summary.history);
+        lineage.branches.len() > known_branches && !lineage.is_whole()
     }
 
     /// Calls `judge` with this member's data. Without a lineage, nothing is proven.
@@ -320,7 +347,7 @@ impl Member {
         let Some(state) = &self.introductions else {
             return Custody::Unproven;
         };
-        let mut logged = state.lineage.clone();
+        let mut logged = state.lineage.newest(self.thresholds.excerpt_branches);
         for entry in self.node.store().entries_between(logged.index, u64::MAX) {
             logged.record(entry.into(), Moment::default);
         }

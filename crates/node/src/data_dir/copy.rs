@@ -6,7 +6,7 @@ use prost::Message as _;
 use quorate_backend::Backend;
 use quorate_core::{
     Applier, ApplySettings, Cluster, ClusterMember, CommittedEntry, Lineage, LineageSummary,
-    Origin, OwnData, backend_path,
+    Origin, OwnData, Thresholds, backend_path,
 };
 use quorate_disk::{CopyOnWriteDisk, Disk, OpenMode};
 use quorate_proto::raftpb::{ConfChange, ConfChangeType};
@@ -340,7 +340,9 @@ impl DataDir {
             (lineage.origin, lineage.term, newest_branch_id)
         };
         let has_changed = stored.as_ref().map(outline) != Some(outline(&lineage));
-        if has_changed && let Err(error) = store_history(&*self.disk, self.path(), owner, &lineage)
+        let count = Thresholds::default().excerpt_branches;
+        if has_changed
+            && let Err(error) = store_history(&*self.disk, self.path(), owner, &lineage, count)
         {
             tracing::warn!(%error, "cannot save this member's lineage");
         }

@@ -16,8 +16,10 @@ use crate::data_dir::bootstrap::{Error, disk_error};
 pub(crate) const EVENTS: &str = "events.json";
 /// The [`Forced`] starts.
 pub(crate) const FORCED: &str = "forced.json";
-/// The member's [`Lineage`], with its ids and a checksum.
+/// The newest branches of the member's [`Lineage`], with its ids and a checksum.
 pub(crate) const HISTORY: &str = "history";
+/// An older version of that lineage with all its branches, which reaches these.
+const OLDER_HISTORY: &str = "history.older";
 /// Evidence that the member has lost data, with its ids.
 pub(crate) const LOST: &str = "lost.json";
 /// Peer URLs of the other voters, if they can be a majority without this member.
@@ -34,9 +36,20 @@ pub(crate) const SCRUBBED: &str = "scrubbed.json";
 pub(crate) const SHADOW: &str = "shadow.json";
 pub(crate) const SHADOW_SNAPSHOT: &str = "shadow.snapshot";
 /// The notes whose loss would change the course of a start.
-pub(crate) const DECISIVE: [&str; 7] = [FORCED, HISTORY, LOST, PEERS, REJOIN, REPAIRS, SHADOW];
+pub(crate) const DECISIVE: [&str; 8] = [
+    FORCED,
+    HISTORY,
+    OLDER_HISTORY,
+    LOST,
+    PEERS,
+    REJOIN,
+    REPAIRS,
+    SHADOW,
+];
 /// Largest note that is read, in bytes.
 const BYTES_MAX: u64 = 2 << 20;
+/// The same for a lineage. It suffices for millions of branches.
+const LINEAGE_BYTES_MAX: u64 = 512 << 20;
 
 /// Flags that have had their effect on this directory, and have none at a later start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,9 +91,9 @@ struct Owned<T> {
     value: T,
 }
 
-fn read_bytes(disk: &dyn Disk, path: &Path) -> Option<Vec<u8>> {
+fn read_bytes(disk: &dyn Disk, path: &Path, bytes_max: u64) -> Option<Vec<u8>> {
     let file = disk.open(path, OpenMode::Read).ok()?;
-    let mut bytes = vec![0; usize::try_from(file.len().ok()?.min(BYTES_MAX)).ok()?];
+    let mut bytes = vec![0; usize::try_from(file.len().ok()?.min(bytes_max)).ok()?];
     read_exact_at(&*file, &mut bytes, 0).ok()?;
     Some(bytes)
 }
@@ -91,7 +104,7 @@ pub(crate) fn read<T: DeserializeOwned + Default>(
     data_dir: &Path,
     name: &str,
 ) -> T {
-    let bytes = read_bytes(disk, &data_dir.join("member").join(name));
+    let bytes = read_bytes(disk, &data_dir.join("member").join(name), BYTES_MAX);
     serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default()
 }
 
@@ -110,7 +123,7 @@ pub(crate) fn write(
 /// Reads a file that decides whether data may be discarded, and therefore has a checksum. Returns `None` if it is
 /// missing or damaged. **Shape**: JSON, and a line with its CRC-32C.
 pub(super) fn read_checked<T: DeserializeOwned>(disk: &dyn Disk, path: &Path) -> Option<T> {
-    let text = String::from_utf8(read_bytes(disk, path)?).ok()?;
+    let text = String::from_utf8(read_bytes(disk, path, LINEAGE_BYTES_MAX)?).ok()?;
     let (json, crc) = text.trim_end().rsplit_once('\n')?;
     if crc.parse() != Ok(crc32c_append(0, json.as_bytes())) {
         return None;
@@ -151,13 +164,22 @@ impl<T> Owned<T> {
 
 /// Returns the stored history if it is that of `owner`.
 pub(crate) fn read_lineage(disk: &dyn Disk, data_dir: &Path, owner: Identity) -> Option<Lineage> {
-    read_checked::<Owned<_>>(disk, &data_dir.join("member").join(HISTORY))?.of(owner)
+    let newest = read_checked::<Owned<_>>(disk, &data_dir.join("member").join(HISTORY))?;
+    Some(with_older_branches(disk, data_dir, newest.of(owner)?))
+}
+
+/// Returns a lineage with the stored branches that precede it. The branches prove that they belong to it, so they need no owner.
+fn with_older_branches(disk: &dyn Disk, data_dir: &Path, mut lineage: Lineage) -> Lineage {
+    if let Some(older) = read_checked(disk, &data_dir.join("member").join(OLDER_HISTORY)) {
+        lineage.join(&older);
+    }
+    lineage
 }
 
 /// Returns the stored evidence that `owner` has lost data. A damaged note counts as evidence, and the note of another
 /// member does not.
 pub(super) fn read_loss(disk: &dyn Disk, data_dir: &Path, owner: Identity) -> Option<String> {
-    let bytes = read_bytes(disk, &data_dir.join("member").join(LOST))?;
+    let bytes = read_bytes(disk, &data_dir.join("member").join(LOST), BYTES_MAX)?;
     match serde_json::from_slice::<Owned<String>>(&bytes) {
         Ok(note) => note.of(owner),
         Err(_) => Some(quorate_core::LOSS_ADVICE.to_owned()),
@@ -172,7 +194,8 @@ fn owned<T>(owner: Identity, value: T) -> Owned<T> {
     }
 }
 
-/// Stores the lineage of a member for its next start.
+/// Stores the lineage of a member for its next start. Each call writes the newest `count` branches. All branches are written once in
+/// so many terms.
 ///
 /// # Errors
 /// The directory cannot be changed. The next start may then lack a part of the lineage that is no longer in the WAL.
@@ -181,9 +204,15 @@ pub fn store_history(
     data_dir: &Path,
     owner: Identity,
     lineage: &Lineage,
+    count: usize,
 ) -> Result<(), Error> {
+    let newest = lineage.newest(count);
+    if newest != *lineage && with_older_branches(disk, data_dir, newest.clone()) != *lineage {
+        let path = data_dir.join("member").join(OLDER_HISTORY);
+        write_checked(disk, &path, lineage).map_err(disk_error("write", &path))?;
+    }
     let path = data_dir.join("member").join(HISTORY);
-    write_checked(disk, &path, &owned(owner, lineage)).map_err(disk_error("write", &path))
+    write_checked(disk, &path, &owned(owner, newest)).map_err(disk_error("write", &path))
 }
 
 /// Stores that a member has lost data, so that it never votes again under its id.

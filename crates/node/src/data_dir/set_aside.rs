@@ -10,7 +10,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use quorate_core::{Lineage, Relation, backend_path, unmark_new_history};
+use quorate_core::{Lineage, Relation, Thresholds, backend_path, unmark_new_history};
 use quorate_disk::replace::cancel_replacement;
 use quorate_disk::{Disk, OpenMode, create_dir_durable};
 use quorate_proto::{ClusterId, MemberId};
@@ -285,7 +285,10 @@ fn proof(facts: &Facts, old_files: OldFiles) -> Option<&Lineage> {
 /// Stores the lineage of replaced files next to them, if the cluster is proven to have their data.
 fn mark(disk: &dyn Disk, place: &Path, proof: Option<&Lineage>) -> io::Result<()> {
     let path = place.with_added_extension(MARK);
-    proof.map_or(Ok(()), |lineage| notes::write_checked(disk, &path, lineage))
+    let newest = proof.map(|lineage| lineage.newest(Thresholds::default().excerpt_branches));
+    newest.map_or(Ok(()), |lineage| {
+        notes::write_checked(disk, &path, &lineage)
+    })
 }
 
 /// Frees the paths in `places`, which may hold files of an earlier replacement. Such files are removed if their marked

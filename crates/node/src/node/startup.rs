@@ -74,7 +74,7 @@ pub(super) fn start<R: ReplySink + Send + 'static>(
         config,
         disk: &dir.disk,
         budgets: options.budgets,
-        lineage: member.history_summary().history,
+        lineage: member.lineage().cloned().unwrap_or_default(),
         handles: &handles,
         local_client: &LocalClient::new(queue.clone()),
         snapshot_receiver: &snapshot_receiver,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_backend::crc32c_append;
-use quorate_core::{Introduction, Lineage, LineageSummary, Member, MemberStatus};
+use quorate_core::{Introduction, Lineage, LineageSummary, Member, MemberStatus, Thresholds};
 use quorate_disk::Disk;
 use quorate_metrics::TextEncoder;
 use quorate_proto::MemberId;
@@ -80,16 +80,19 @@ impl Handshakes {
             return;
         }
         *has_ended = is_last;
-        if let Err(error) = store_history(&*self.disk, &self.data_dir, self.identity(), lineage) {
+        let count = Thresholds::default().excerpt_branches;
+        if let Err(error) =
+            store_history(&*self.disk, &self.data_dir, self.identity(), lineage, count)
+        {
             tracing::warn!(%error, "cannot save this member's lineage");
         }
     }
 
-    fn encode(&self, member: &Member) -> Bytes {
+    fn encode(&self, member: &Member, asker: Option<&LineageSummary>) -> Bytes {
         encode_summary(&LineageSummary {
             token: Some(self.token),
             new_peer_urls: Some(PeerUrlsByName::clone(&self.new_peer_urls)),
-            ..member.history_summary()
+            ..member.history_summary_for(asker)
         })
     }
 
@@ -126,15 +129,16 @@ impl Handshakes {
         if let Some(summary) = &request.summary {
             member.handle_history_summary(summary);
         }
+        let response = self.encode(member, request.summary.as_ref());
         // The other member may have stopped waiting.
-        let _ = request.response.send(self.encode(member));
+        let _ = request.response.send(response);
     }
 
     /// Sends the member's lineage summary to these peers, and queues each peer's response for the Raft loop.
     pub(crate) fn send(&self, member: &Member, peers: Vec<MemberId>) {
         for id in peers {
             let this = self.clone();
-            let body = self.encode(member);
+            let body = self.encode(member, None);
             self.cluster.spawn(async move {
                 let response = this.cluster.transport.exchange_with_any(
                     id,
@@ -181,7 +185,9 @@ impl Handshakes {
 
     /// Stores the lineage of a member that ends. Its log may not show that the last entries are committed.
     pub(crate) fn store_last_lineage(&self, member: &Member) {
-        self.store(&member.history_summary().history, true);
+        if let Some(lineage) = member.lineage() {
+            self.store(lineage, true);
+        }
     }
 
     /// Stores that this member has lost data.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use quorate_core::LineageSummary;
+use quorate_core::{LineageSummary, Thresholds};
 use quorate_net::{Dialer, Listener, RuntimeThread, unix_time_ms};
 use quorate_proto::{ClusterId, MemberId};
 use quorate_tls::ClientTls;
@@ -119,11 +119,10 @@ impl<'a> Asker<'a> {
 
     /// Sets the responses, and the lineage summary in the requests.
     pub(super) fn show(&mut self, inquiry: &Inquiry) {
-        let summary = inquiry.summary.as_ref().map(encode_summary);
-        self.summary = summary
-            .clone()
-            .filter(|_| !inquiry.is_anonymous)
-            .unwrap_or_default();
+        let count = Thresholds::default().excerpt_branches;
+        let request = inquiry.request(count);
+        self.summary = request.as_ref().map(encode_summary).unwrap_or_default();
+        let summary = inquiry.response(count).as_ref().map(encode_summary);
         let handshake_response = summary.map(|summary| (HANDSHAKE_TOPIC, summary));
         self.newcomer.show(inquiry.is_new, handshake_response);
     }

@@ -12,7 +12,7 @@ pub(super) fn describe(refusal: Refusal, survey: Survey<'_>) -> String {
         Refusal::AnotherHistory => describe_both_lineages(survey).unwrap_or_default(),
         Refusal::Behind => {
             let (urls, index) = match survey.ahead() {
-                Some((answer, summary)) => (answer.urls.join(","), summary.history.index),
+                Some((answer, summary)) => (answer.urls.join(","), summary.end()),
                 None => (String::new(), 0),
             };
             let own = facts.copy.as_ref().map_or(0, |copy| copy.longest().index);

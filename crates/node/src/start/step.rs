@@ -59,3 +59,24 @@ pub struct Inquiry {
     /// Its lineage summary, if it has data.
     pub summary: Option<LineageSummary>,
 }
+
+impl Inquiry {
+    /// Returns the summary for its responses, with the newest `count` branches.
+    #[must_use]
+    pub fn response(&self, count: usize) -> Option<LineageSummary> {
+        let summary = self.summary.as_ref()?;
+        Some(summary.clone().with_excerpts(&summary.history, count, None))
+    }
+
+    /// Returns the summary for its requests. A start does not complete its lineage, so it asks for no earlier branches.
+    #[must_use]
+    pub fn request(&self, count: usize) -> Option<LineageSummary> {
+        let mut summary = self.response(count)?;
+        summary.lacks_before = None;
+        if self.is_anonymous {
+            summary.cluster_id = 0;
+            summary.member_id = 0;
+        }
+        Some(summary)
+    }
+}

@@ -400,8 +400,9 @@ impl<'a> Survey<'a> {
     /// Returns a member that has committed all that this one has in its log, and more.
     pub(super) fn ahead(self) -> Option<(&'a Answer, &'a LineageSummary)> {
         let own = self.copy()?.longest();
-        self.summaries()
-            .find(|(_, summary)| summary.history.relation_to(own) == Relation::Ahead)
+        self.summaries().find(|(_, summary)| {
+            summary.history.relation_to(own) == Relation::Ahead || summary.is_beyond(own)
+        })
     }
 
     /// Returns true if this member and the responding voters with its lineage can form a quorum.

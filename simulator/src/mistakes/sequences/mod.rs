@@ -167,7 +167,7 @@ impl Sequence {
 
     fn check_summaries(&self) -> CheckResult {
         let suspended = self.run.hosts.values().filter(|host| host.is_suspended());
-        for (host, summary) in suspended.filter_map(|h| Some((h, h.history_summary()?))) {
+        for (host, summary) in suspended.filter_map(|h| Some((h, h.history_summary(None)?))) {
             if summary.may_vote || summary.has_leader {
                 let text = format!(
                     "m{} has no files, and reports a vote or a leader",

@@ -99,14 +99,13 @@ impl Run {
     fn find(&self, number: u64, members: &[Member], member: &Member) -> Option<Vec<String>> {
         let host = &self.hosts[&number];
         let state = &host.moving.as_ref()?.state;
-        let cluster_id = host.machine.cluster_id.0;
+        let own = host.history_summary(None)?;
         let ask = |urls: &Vec<String>| self.answer(number, urls.clone(), false);
-        let is_found =
-            |urls: &Vec<String>| match state.judge(cluster_id, members, member, &ask(urls)) {
-                Finding::Found => true,
-                Finding::MovedFrom(old) => ask(&old).list_of(cluster_id).is_none(),
-                Finding::Absent | Finding::Unaware => false,
-            };
+        let is_found = |urls: &Vec<String>| match state.judge(&own, members, member, &ask(urls)) {
+            Finding::Found => true,
+            Finding::MovedFrom(old) => ask(&old).list_of(own.cluster_id).is_none(),
+            Finding::Absent | Finding::Unaware => false,
+        };
         state.candidates(members, member).into_iter().find(is_found)
     }
 

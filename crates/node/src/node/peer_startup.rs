@@ -103,7 +103,7 @@ pub(super) fn start(args: StartArgs<'_>) -> Result<Peers, StartError> {
         transfers: Transfers::default(),
     };
     let topics = peers.topics.get_or_init(|| topics(&args, &peers));
-    let search = search_for_peers(&args, &cluster);
+    let search = search_for_peers(&args, &peers.connections);
     serve(&cluster.transport, args.listeners)?;
     if search.is_none() {
         // If this member was removed before it received anything, one of these connections reports the removal.
@@ -132,11 +132,13 @@ pub(super) fn start(args: StartArgs<'_>) -> Result<Peers, StartError> {
 }
 
 /// Returns the search for the other members, if `--update-peer-urls` is set.
-fn search_for_peers(args: &StartArgs<'_>, cluster: &ClusterClient) -> Option<Search> {
+fn search_for_peers(args: &StartArgs<'_>, peers: &PeerConnections) -> Option<Search> {
+    let cluster = &peers.cluster;
     let local_address = args.config.links.local_address;
     let tls = Some(args.tls.clone());
     Some(Search {
         cluster: cluster.clone(),
+        handshakes: peers.handshakes.clone(),
         state: cluster.addresses.moving.clone()?,
         client: PeerClient::with_dialer(Dialer::default(), ANSWER_TIMEOUT, local_address, tls),
         sender: quorate_transport::Config {

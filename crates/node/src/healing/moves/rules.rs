@@ -6,7 +6,7 @@
 //! | the member at a listed or a stored URL | is dialed |
 //! |---|---|
 //! | has this member's address in its member list, or in its own flag | yes |
-//! | does not list this member, and neither of the two has moved | yes: it is behind, or has removed this member |
+//! | does not list this member, has no other lineage, and neither of the two has moved | yes: it is behind, or has removed this member |
 //! | cannot tell its flag, as etcd, and is not at the URL that it has stored for itself | unless the cluster responds at that URL too |
 //! | any other | no |
 //!
@@ -15,6 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_config::PeerUrlsByName;
+use quorate_core::LineageSummary;
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb::Member;
 
@@ -141,16 +142,16 @@ impl Move {
         candidates
     }
 
-    /// Judges the `answer` at one of the [`Self::candidates`] of a `member` of the cluster `cluster_id`.
+    /// Judges the `answer` at one of the [`Self::candidates`] of a `member`. `own` has this member's cluster ID and lineage.
     #[must_use]
     pub fn judge(
         &self,
-        cluster_id: u64,
+        own: &LineageSummary,
         members: &[Member],
         member: &Member,
         answer: &Answer,
     ) -> Finding {
-        let Some(list) = answer.list_of(cluster_id) else {
+        let Some(list) = answer.list_of(own.cluster_id) else {
             return Finding::Absent;
         };
         if answer
@@ -162,7 +163,10 @@ impl Move {
         }
         let has_moved =
             self.phase != Phase::Settled || self.outdated_urls(members, member).is_some();
-        if self.is_known_by(answer, !has_moved) {
+        let told = answer.summary.as_ref();
+        let is_apart =
+            told.is_some_and(|told| own.history.is_in_line_with(&told.history) == Some(false));
+        if self.is_known_by(answer, !has_moved && !is_apart) {
             return Finding::Found;
         }
         let tells_flag = answer

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use quorate_core::LineageSummary;
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb::Member;
 use quorate_transport::PeerClient;
 
 use super::{Finding, Move};
-use crate::peers::ClusterClient;
+use crate::peers::{ClusterClient, Handshakes};
 use crate::start::{ANSWER_TIMEOUT, Answer, ask_member};
 
 /// Time between two questions for the same member.
@@ -19,6 +20,7 @@ const PAUSE: Duration = Duration::from_millis(300);
 /// The search of a member with `--update-peer-urls` for its peers.
 pub(crate) struct Search {
     pub(crate) cluster: ClusterClient,
+    pub(crate) handshakes: Handshakes,
     pub(crate) state: Arc<Mutex<Move>>,
     pub(crate) client: PeerClient,
     /// Sender of the questions, which is no member.
@@ -63,10 +65,12 @@ impl Search {
         let candidates = self.state.lock().candidates(members, member);
         for urls in candidates {
             let answer = self.ask(urls).await;
-            let finding = self
-                .state
-                .lock()
-                .judge(cluster_id, members, member, &answer);
+            let own = LineageSummary {
+                cluster_id,
+                history: self.handshakes.lineage(),
+                ..LineageSummary::default()
+            };
+            let finding = self.state.lock().judge(&own, members, member, &answer);
             match finding {
                 Finding::Absent => {}
                 Finding::Found => return self.dial(MemberId(member.id), &answer.urls),

@@ -1,4 +1,3 @@
-use quorate_core::LineageSummary;
 use quorate_proto::ClusterId;
 
 use super::*;
@@ -15,6 +14,13 @@ fn members(urls: &[&str]) -> Vec<Member> {
         ..Member::default()
     };
     (1..).zip(urls).map(member).collect()
+}
+
+fn own(cluster_id: u64) -> LineageSummary {
+    LineageSummary {
+        cluster_id,
+        ..LineageSummary::default()
+    }
 }
 
 fn list(urls: &[&str]) -> PeerUrlsByName {
@@ -124,17 +130,20 @@ fn only_a_peer_that_knows_the_current_address_is_dialed() {
         ),
     ] {
         assert_eq!(
-            state.judge(CLUSTER, &old, &old[1], &answer),
+            state.judge(&own(CLUSTER), &old, &old[1], &answer),
             finding,
             "{answer:?}"
         );
-        assert_eq!(state.judge(8, &old, &old[1], &answer), Finding::Absent);
+        assert_eq!(
+            state.judge(&own(8), &old, &old[1], &answer),
+            Finding::Absent
+        );
     }
 
     let behind = answer("y", new[1..].to_vec(), no_flag);
     let settled = started(&["x", "y"], &new);
     assert_eq!(
-        settled.judge(CLUSTER, &new, &new[1], &behind),
+        settled.judge(&own(CLUSTER), &new, &new[1], &behind),
         Finding::Found
     );
 }

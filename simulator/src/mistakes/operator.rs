@@ -3,10 +3,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_core::{InitialMember, LineageSummary, RestoreConfig, backend_path, restore_backup};
+use quorate_core::{
+    HasStarted as _, InitialMember, LineageSummary, MemberChange, RestoreConfig, backend_path,
+    restore_backup,
+};
 use quorate_disk::{CrashPolicy, Disk, SimDisk};
 use quorate_node::data_dir::{Content, REPLACED_FILE};
 use quorate_node::start::{Plan, Refusal};
+use quorate_proto::MemberId;
 
 use super::host::{Host, Process, STRANGER, Settings, TOKEN, name_of, number_of};
 use super::{CheckResult, Run, STEP_MS};
@@ -359,6 +363,7 @@ impl Run {
         for step in 1..=WAY_OUT_STEPS_MAX {
             self.step()?;
             if step % SPLIT_STEPS == 0 && self.mistakes > 0 {
+                self.correct_member_list()?;
                 self.intervene(step > SPLIT_STEPS);
             }
             for number in self.numbers() {
@@ -380,6 +385,33 @@ impl Run {
             "there is a way out",
             format!("the hosts, their processes and leaders: {states:?}"),
         ))
+    }
+
+    /// Does what etcd needs too: updates the URL of a leader that was forced at a new address, and removes a member that has never
+    /// started because its flags name another cluster.
+    fn correct_member_list(&mut self) -> CheckResult {
+        let Some(leader) = self.leader().filter(|_| self.is_scripted) else {
+            return Ok(());
+        };
+        let machine = &self.hosts[&leader].machine;
+        let members = machine.member().map(|m| m.status().members());
+        let is_elsewhere = |host: &Host| host.machine.cluster_id != machine.cluster_id;
+        let mut changes = Vec::new();
+        for member in members.iter().flat_map(|members| members.iter()) {
+            let id = MemberId(member.id);
+            let peer_urls = vec![peer_url(leader)];
+            let address = member.peer_ur_ls.first().and_then(|url| machine_at(url));
+            let host = address.and_then(|address| self.hosts.get(&address));
+            if id == machine.member_id && member.peer_ur_ls != peer_urls {
+                changes.push(MemberChange::Update { id, peer_urls });
+            } else if !member.has_started() && host.is_some_and(is_elsewhere) {
+                changes.push(MemberChange::Remove { id });
+            }
+        }
+        for change in changes {
+            self.change(leader, change)?;
+        }
+        Ok(())
     }
 
     /// Gives an empty volume to each member of another cluster than the survivor's, as `doctor` advises. Restarts those that run without

@@ -14,12 +14,14 @@ mod hashes;
 mod latency;
 mod limits;
 mod links;
+mod recommendation;
 mod shadow;
 mod space;
 mod status;
 mod verdict;
 
 pub use self::examined::Examined;
+pub use self::recommendation::{Recommendation, Remedy, recommend};
 pub use self::shadow::{SHADOW_LACKS_PASSWORDS, SHADOW_PROVES};
 pub use self::verdict::{Severity, Verdict};
 
@@ -109,6 +111,7 @@ impl Report {
         // record.
         report.check_foreign_peers(members);
         report.check_service(members, now_s);
+        report.check_recovery(members);
         for examined in members {
             let is_healthy = report.check_status(examined, committed)
                 && report.check_link_to_leader(examined, members);

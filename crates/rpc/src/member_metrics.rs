@@ -74,6 +74,8 @@ fn write_raft(handles: &Handles, text: &mut TextEncoder) {
     ] {
         text.etcd_metric(name).sample(&[], value);
     }
+    text.own_metric("quorate_server_data_kept")
+        .sample(&[], view.is_data_kept().into());
     text.own_metric("quorate_server_files_lost")
         .sample(&[], view.suspension().is_some().into());
     text.own_metric("quorate_server_lagging")

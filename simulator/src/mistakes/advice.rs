@@ -3,7 +3,8 @@ use std::collections::BTreeSet;
 
 use quorate_core::MemberChange;
 use quorate_disk::SimDisk;
-use quorate_insight::doctor::{Examined, Report};
+use quorate_insight::Metrics;
+use quorate_insight::doctor::{Examined, Recommendation, Remedy, recommend};
 use quorate_insight::status_error::LOST_FILES;
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
@@ -46,6 +47,10 @@ impl Host {
             errors: Vec::from_iter(loss.map(|cause| format!("{LOST_FILES}: {cause}"))),
             ..pb::StatusResponse::default()
         });
+        let is_kept = u8::from(status.is_data_kept());
+        examined.metrics = Some(Metrics::parse(&format!(
+            "quorate_server_data_kept {is_kept}"
+        )));
         examined
     }
 }
@@ -55,22 +60,24 @@ impl Run {
     pub(super) fn follow_doctor(&mut self) -> CheckResult<bool> {
         let side = self.side_of(false);
         let members = Vec::from_iter(side.iter().map(|number| self.hosts[number].examine()));
-        let verdict = Report::of(&members, 0.0).verdict();
-        let command = verdict.command.unwrap_or_default();
-        let Some(Ok(chosen)) = command.rsplit(' ').next().map(str::parse::<u64>) else {
+        let Some(Recommendation { remedy, member }) = recommend(&members) else {
             return Ok(false);
         };
-        self.note(&format!("the operator follows doctor: {command}"));
+        let chosen = member.endpoint.parse().unwrap_or_default();
+        let advice = format!("{remedy:?} for m{chosen}");
+        self.note(&format!("the operator follows doctor: {advice}"));
         let before = self.all_copies();
-        self.save_snapshot(chosen);
-        if self.leader().is_some() {
-            self.replace(chosen)?;
-        } else {
-            self.restore_all();
+        if remedy != Remedy::Replace {
+            self.save_snapshot(chosen);
+        }
+        match remedy {
+            Remedy::Replace | Remedy::SaveAndReplace => self.replace(chosen)?,
+            Remedy::Survivor => self.recover_from(chosen),
+            Remedy::Restore => self.restore_all(),
         }
         let gone = &before - &self.all_copies();
         if !gone.is_empty() {
-            let text = format!("{command} destroys the writes {gone:?}");
+            let text = format!("{advice} destroys the writes {gone:?}");
             return Err(Violation::new("advice keeps acknowledged writes", text));
         }
         Ok(true)
@@ -98,6 +105,22 @@ impl Run {
         self.shelf.writes.extend(writes);
         self.host(number).hidden = None;
         self.swap_volume(number, volume);
+    }
+
+    /// Stops all members, empties those without files, and starts all with `--survivor`.
+    fn recover_from(&mut self, survivor: u64) {
+        let side = self.side_of(false);
+        let flag = format!("{}:{}", name_of(survivor), self.now_ms);
+        for &number in &side {
+            if number != survivor && self.hosts[&number].loss.is_some() {
+                self.move_aside(number, SimDisk::new(number));
+            }
+            let host = self.host(number);
+            host.end(None, 0);
+            host.settings.initial.clone_from(&side);
+            host.settings.survivor = Some(flag.clone());
+            host.settings.moves = false;
+        }
     }
 
     /// Stops all members, and restores the saved snapshot on each.

@@ -65,7 +65,8 @@ impl Report {
         let has_quorum = self.has_quorum == Some(true);
         let member = &examined.member;
         // A peer with a different lineage already has a finding that explains its silence.
-        if self.foreign_peers.contains(&member.id) {
+        // So has a learner that joins a survivor.
+        if self.foreign_peers.contains(&member.id) || (member.is_learner && self.is_recovering()) {
             return false;
         }
         if examined.is_only_connected {

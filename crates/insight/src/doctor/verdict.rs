@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::{Examined, Report, age};
+use super::{Examined, Report, age, recommend};
 use crate::status_error::StatusError;
 
 /// Weight of a finding.
@@ -61,41 +61,32 @@ impl Report {
         }
     }
 
-    /// Adds a critical finding for each member whose open files were deleted or moved. This check comes before the
-    /// other outages, because restarting such a member would lose its data.
-    fn check_files(&mut self, members: &[Examined]) {
-        for examined in members {
-            let mut errors = examined.status.iter().flat_map(|status| &status.errors);
-            let Some(error) = errors.find(|text| StatusError::of(text) == StatusError::LostFiles)
-            else {
-                continue;
-            };
-            // The text names the member, because the verdict shows only the text of a finding.
-            let problem = format!("{}: {error}", examined.label());
-            let remedy = "put the files back; otherwise do not stop the member before you have saved its data (see \"The files of a \
-                running member are gone\" in the manual)";
-            let command = format!("snapshot save rescue.db --endpoints {}", examined.endpoint);
-            let finding = self.add("files", Some(examined), problem, remedy);
-            finding.critical().run(&command);
-        }
-    }
-
     /// Sets `has_quorum`, and adds the critical findings, the most severe first: lost files, no quorum, alarms, and
     /// single members without a leader.
     pub(super) fn check_service(&mut self, members: &[Examined], now_s: f64) {
-        self.check_files(members);
+        // The finding about lost files has the one recommendation. A member that followed another one could lose its data.
+        let has_recommended = self.check_files(members);
+        let recovery = recommend(members).filter(|_| !has_recommended);
+        let last_resort = recovery.map_or_else(String::new, |recovery| {
+            format!(
+                "; only if a majority is permanently gone, {}",
+                recovery.describe()
+            )
+        });
         self.has_quorum = has_quorum(members);
-        if self.has_quorum == Some(false) {
+        if self.has_quorum == Some(false) && !has_recommended {
             let problem = "Reads and writes fail: the cluster has no leader.".to_owned();
-            let remedy = "check that a majority of the members are running and can reach each other's peer URLs; if they are permanently \
-                          lost, see \"Quorum is lost\" in the manual";
-            self.add("quorum", None, problem, remedy).critical();
+            let remedy = format!(
+                "check that a majority of the members are running and can reach each other's peer URLs{last_resort}"
+            );
+            self.add("quorum", None, problem, &remedy).critical();
         }
         self.check_alarms(members);
         if members.len() <= 1 {
             return;
         }
-        for examined in members.iter().filter(|m| m.has_leader() == Some(false)) {
+        let is_leaderless = |m: &&Examined| m.has_leader() == Some(false) && m.loss().is_none();
+        for examined in members.iter().filter(is_leaderless) {
             let label = examined.label();
             let data = examined.end_of_data(now_s);
             let (check, problem, remedy) = match self.has_quorum {
@@ -106,17 +97,19 @@ impl Report {
                     format!(
                         "{label} is disconnected from the leader. Its clients get errors or stale data. {data} The rest of the cluster has a leader."
                     ),
-                    "check that the other members can reach its peer URLs",
+                    "check that the other members can reach its peer URLs".to_owned(),
                 ),
                 None => (
                     "quorum",
                     format!(
                         "Reads and writes fail on {label}: either it is partitioned or a majority of members are down. {data}"
                     ),
-                    "check that the other members are running and reachable from this one",
+                    format!(
+                        "check that the other members are running and reachable from this one{last_resort}"
+                    ),
                 ),
             };
-            self.add(check, Some(examined), problem, remedy).critical();
+            self.add(check, Some(examined), problem, &remedy).critical();
         }
     }
 
@@ -255,7 +248,7 @@ mod tests {
         for (states, is_advised) in [("n??", false), ("L??", false), ("LL?", true)] {
             let text = report(states).to_json().to_string();
             assert_eq!(text.contains("replace"), is_advised, "{text}");
-            assert_eq!(text.contains("lost"), is_advised, "{text}");
+            assert_eq!(text.contains("permanently lost"), is_advised, "{text}");
         }
     }
 }

@@ -9,3 +9,4 @@ pub mod rejoin;
 pub mod repair;
 pub(crate) mod scrub;
 pub(crate) mod states;
+pub(crate) mod survivor;

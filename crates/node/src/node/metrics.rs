@@ -9,7 +9,7 @@ use quorate_metrics::TextEncoder;
 use super::Node;
 use crate::config::Config;
 use crate::extras::MetricsSource;
-use crate::healing::{repair, scrub};
+use crate::healing::{repair, scrub, survivor};
 use crate::peers;
 use crate::report::turns;
 
@@ -23,6 +23,7 @@ pub(super) fn sources(node: &Node, config: &Config) -> Vec<MetricsSource> {
     let mut sources: Vec<MetricsSource> = vec![
         Box::new(peers::metrics_source(transport.clone(), view.member_id())),
         Box::new(repair::metrics(&*node.disk, config, node.transfers.clone())),
+        Box::new(survivor::metrics(config, view.clone(), node.is_forced)),
         Box::new(shared_settings(config)),
         feature_gates(config),
         disk_space(config, node.disk.clone(), live.clone()),

@@ -100,6 +100,8 @@ pub struct Node {
     /// Threads of the extras and the scrub, and the pool for jobs.
     workers: Workers,
     disk: Arc<PinnedDisk>,
+    /// True if this start has forced a single-member cluster.
+    is_forced: bool,
     /// Lock of the data directory. It is the last field, so that all files are closed before it is released.
     _lock: Box<dyn File>,
 }

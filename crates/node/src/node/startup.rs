@@ -113,6 +113,7 @@ pub(super) fn start<R: ReplySink + Send + 'static>(
         peer_threads: Some(peer_threads),
         workers,
         disk: dir.disk,
+        is_forced: dir.is_forced,
         _lock: opened.lock,
     };
 
@@ -126,17 +127,15 @@ pub(super) fn start<R: ReplySink + Send + 'static>(
         insight,
         operator_log,
     };
-    start_threads(&mut node, options, parts, dir.is_forced, dir.shadow)?;
+    start_threads(&mut node, options, parts, dir.shadow)?;
     Ok(node)
 }
 
-/// Starts the scrub, the extras and the raft loop. `is_forced` is true if this start has forced a single-member
-/// cluster. `shadow` is the stored state of a member that follows another cluster.
+/// Starts the scrub, the extras and the raft loop. `shadow` is the stored state of a member that follows another cluster.
 fn start_threads<R: ReplySink + Send + 'static>(
     node: &mut Node,
     options: Options<'_, R>,
     parts: LoopParts,
-    is_forced: bool,
     shadow: Option<Record>,
 ) -> Result<(), StartError> {
     let peers = &parts.peers;
@@ -153,7 +152,7 @@ fn start_threads<R: ReplySink + Send + 'static>(
         handshakes: peers.connections.handshakes.clone(),
         backup_report: peers.backup_report.clone(),
         insight: parts.insight.clone(),
-        is_forced,
+        is_forced: node.is_forced,
         shadow,
         restart: Arc::new(move || on_event(NodeEvent::NeedsRestart)),
     };

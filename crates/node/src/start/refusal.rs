@@ -11,14 +11,18 @@ pub(super) fn describe(refusal: Refusal, survey: Survey<'_>) -> String {
     match refusal {
         Refusal::AnotherHistory => describe_both_lineages(survey).unwrap_or_default(),
         Refusal::Behind => {
-            let (urls, index) = match survey.ahead() {
-                Some((answer, summary)) => (answer.urls.join(","), summary.end()),
-                None => (String::new(), 0),
+            let Some((answer, ahead)) = survey.ahead() else {
+                return String::new();
             };
             let own = facts.copy.as_ref().map_or(0, |copy| copy.longest().index);
+            let advice = match ahead.is_running && !ahead.may_vote {
+                true => "it has lost its files, so do not stop it; run `quoratectl doctor`",
+                false => "set --survivor to that member",
+            };
             format!(
-                "refusing --survivor: the member at {urls} has more data than this one (entry {index} versus {own}); set --survivor \
-                 to that member"
+                "refusing --survivor: the member at {} has more data than this one (entry {} versus {own}); {advice}",
+                answer.urls.join(","),
+                ahead.end()
             )
         }
         Refusal::NoRoom => format!(

@@ -81,11 +81,8 @@ impl Survey {
         brief.check_leaders(&responses, &mut report).await;
         // Endpoints without a response are reported only if the check "member" has no finding, such as an unreachable
         // member. Otherwise they most likely belong to that member, and would repeat its finding.
-        if report
-            .findings
-            .iter()
-            .all(|finding| finding.check != "member")
-        {
+        let misses_member = report.findings.iter().any(|f| f.check == "member");
+        if !misses_member && !report.is_recovering() {
             let endpoints = BTreeSet::from_iter(&self.settings.endpoints);
             for url in endpoints.into_iter().filter(|url| responses.is_silent(url)) {
                 let problem = format!("no member is reachable at {url}");

@@ -1,0 +1,272 @@
+//! The one recommendation for a cluster in which members have lost their files, or which has lost its quorum.
+//!
+//! | the cluster | keeps its data by |
+//! |---|---|
+//! | has a leader, and all data of a member without files | replacing that member |
+//! | has a leader, but that is not proven | saving the newest member without files, and replacing it |
+//! | has none, and a member with its files is among the newest | making that one the survivor |
+//! | has none otherwise | saving the newest member, and restoring that snapshot |
+
+use super::{Examined, Report};
+use crate::status_error::StatusError;
+
+/// The step that loses the fewest writes, unless the missing files or members come back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Remedy {
+    /// Stop the member and replace it.
+    Replace,
+    /// Save a snapshot of the member, and then replace it.
+    SaveAndReplace,
+    /// Start all members with this one as the survivor.
+    Survivor,
+    /// Save a snapshot of the member, and restore that on all members.
+    Restore,
+}
+
+/// A remedy, with the member that it names.
+#[derive(Clone, Copy)]
+pub struct Recommendation<'a> {
+    /// The remedy.
+    pub remedy: Remedy,
+    /// The member.
+    pub member: &'a Examined,
+}
+
+/// Returns the recommendation for these members. There is none if the cluster has a leader and no member has lost its files, or if no
+/// member responds.
+#[must_use]
+pub fn recommend(members: &[Examined]) -> Option<Recommendation<'_>> {
+    let (lost, intact): (Vec<_>, Vec<_>) = members
+        .iter()
+        .filter(|member| member.status.is_ok())
+        .partition(|member| member.loss().is_some());
+    let advise = |remedy, member| Some(Recommendation { remedy, member });
+    let newest_lost = lost.iter().copied().max_by_key(|member| member.progress());
+    if intact
+        .iter()
+        .any(|member| member.has_leader() == Some(true))
+    {
+        return match lost.iter().all(|member| member.is_data_kept()) {
+            true => advise(Remedy::Replace, newest_lost?),
+            false => advise(Remedy::SaveAndReplace, newest_lost?),
+        };
+    }
+    let newest_intact = intact
+        .into_iter()
+        .max_by_key(|member| (member.progress(), !member.member.is_learner));
+    match newest_intact {
+        Some(member) if newest_lost.map(Examined::progress) <= Some(member.progress()) => {
+            advise(Remedy::Survivor, member)
+        }
+        _ => advise(Remedy::Restore, newest_lost?),
+    }
+}
+
+impl Recommendation<'_> {
+    /// Describes the remedy, for a person who has already read which members are affected.
+    pub(super) fn describe(self) -> String {
+        let label = self.member.label();
+        let (revision, _) = self.member.progress();
+        let newest = format!(
+            "{label}, which has the newest data of those that respond (revision {revision})"
+        );
+        match self.remedy {
+            Remedy::Replace => format!(
+                "stop {label} and replace it, because the cluster has all its data (see \"One member lost its data\" in the manual)"
+            ),
+            Remedy::SaveAndReplace => format!(
+                "save the data of {label} at revision {revision}, check that the cluster has it, and replace that member (see \"The \
+                 files of a running member are gone\" in the manual)"
+            ),
+            Remedy::Survivor => format!(
+                "recover from {newest}: {} (see \"Quorum is lost\" in the manual)",
+                self.member.survivor_step()
+            ),
+            Remedy::Restore => format!(
+                "save {newest}, and restore that snapshot on all members (see \"Restore a snapshot\" in the manual)"
+            ),
+        }
+    }
+}
+
+impl Report {
+    /// Adds one critical finding for all members whose open files were deleted or moved. Returns true if there are any.
+    pub(super) fn check_files(&mut self, members: &[Examined]) -> bool {
+        let losses = Vec::from_iter(
+            members
+                .iter()
+                .filter_map(|member| Some(format!("{}: {}", member.label(), member.loss()?))),
+        );
+        let Some(recommendation) = recommend(members).filter(|_| !losses.is_empty()) else {
+            return false;
+        };
+        let step = recommendation.describe();
+        let member = recommendation.member;
+        let remedy = match recommendation.remedy {
+            Remedy::Replace => format!("put the files back, or {step}"),
+            _ => format!(
+                "put the files back, and start any member that is down; otherwise do not stop the members before this command has \
+                 succeeded. Then {step}"
+            ),
+        };
+        let finding = self.add("files", Some(member), losses.join(". "), &remedy);
+        finding.critical();
+        if recommendation.remedy != Remedy::Replace {
+            finding.run(&format!(
+                "snapshot save rescue.db --endpoints {}",
+                member.endpoint
+            ));
+        }
+        true
+    }
+
+    /// Reports a recovery with `--survivor` that has not ended yet.
+    pub(super) fn check_recovery(&mut self, members: &[Examined]) {
+        for examined in members {
+            let awaited = examined.metric("quorate_recovery_awaited_members");
+            if awaited > 0.0 {
+                let problem = format!(
+                    "a recovery with --survivor is under way; members that have yet to join: {awaited}"
+                );
+                let remedy = "wait, because they join one at a time; if one does not, its log says what it waits for";
+                self.add("recovery", Some(examined), problem, remedy);
+            }
+        }
+    }
+
+    /// Returns true if members are expected to be missing, because they have yet to join a survivor.
+    #[must_use]
+    pub fn is_recovering(&self) -> bool {
+        self.findings
+            .iter()
+            .any(|finding| finding.check == "recovery")
+    }
+}
+
+impl Examined {
+    /// Returns its report that it has lost its files, if it has.
+    pub(super) fn loss(&self) -> Option<&String> {
+        let mut errors = self.status.iter().flat_map(|status| &status.errors);
+        errors.find(|text| StatusError::of(text) == StatusError::LostFiles)
+    }
+
+    fn is_data_kept(&self) -> bool {
+        self.metric("quorate_server_data_kept") > 0.0
+    }
+
+    fn metric(&self, name: &str) -> f64 {
+        let value = self
+            .metrics
+            .as_ref()
+            .and_then(|metrics| metrics.value(name));
+        value.unwrap_or(0.0)
+    }
+
+    /// Returns its revision and its applied index.
+    fn progress(&self) -> (i64, u64) {
+        self.status.as_ref().map_or((0, 0), |status| {
+            (
+                status.header.unwrap_or_default().revision,
+                status.raft_applied_index,
+            )
+        })
+    }
+
+    /// Describes how this member becomes the survivor.
+    fn survivor_step(&self) -> String {
+        let is_etcd = self.release.is_none()
+            && self
+                .metrics
+                .as_ref()
+                .is_some_and(|metrics| metrics.value("quorate_server_lagging").is_none());
+        match self.member.name.as_str() {
+            _ if is_etcd => {
+                "start it with --force-new-cluster, and add the others again".to_owned()
+            }
+            "" => format!(
+                "start all members with --survivor and the name of the member at {}",
+                self.endpoint
+            ),
+            name => format!(
+                "start all members with --survivor={}",
+                crate::text::escape(name.as_bytes())
+            ),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_proto::etcdserverpb as pb;
+
+    use super::super::tests::{NOW_S, member};
+    use super::*;
+    use crate::status_error::LOST_FILES;
+
+    /// Examines members, each given by a state and a revision. It has a leader (`L`), has none (`n`), has lost its files (`s`), has lost
+    /// them and found its data in the cluster (`k`), or is down (`x`).
+    fn examine(states: &str) -> Vec<Examined> {
+        let examine = |(id, text): (u64, &str)| {
+            let (state, revision) = text.split_at(1);
+            let metrics = format!(
+                "quorate_server_lagging 0\nquorate_server_data_kept {}",
+                u8::from(state == "k")
+            );
+            let mut member = member(id, &metrics);
+            member.member.name = format!("m{id}");
+            member.endpoint = format!("url{id}");
+            member.is_refusing = state == "x";
+            let status = pb::StatusResponse {
+                header: Some(pb::ResponseHeader {
+                    revision: revision.parse().unwrap(),
+                    ..Default::default()
+                }),
+                leader: u64::from(state == "L"),
+                errors: Vec::from_iter("sk".contains(state).then(|| LOST_FILES.to_owned())),
+                ..Default::default()
+            };
+            member.status = if state == "x" {
+                Err("down".to_owned())
+            } else {
+                Ok(status)
+            };
+            member
+        };
+        (1..).zip(states.split(' ')).map(examine).collect()
+    }
+
+    #[test]
+    fn recommendation_names_the_member_with_the_newest_data() {
+        for (states, expected) in [
+            ("L5 L5 x0", None),
+            ("x0 x0 x0", None),
+            ("k3 L5 L5", Some((Remedy::Replace, 1))),
+            ("k3 s4 L5 L5 L5", Some((Remedy::SaveAndReplace, 2))),
+            ("s3 s5 n5", Some((Remedy::Survivor, 3))),
+            ("s3 s5 n4", Some((Remedy::Restore, 2))),
+            ("s5 s3 s4", Some((Remedy::Restore, 1))),
+            ("n4 n5 x0 x0 x0", Some((Remedy::Survivor, 2))),
+        ] {
+            let members = examine(states);
+            let advice = recommend(&members).map(|advice| (advice.remedy, advice.member.member.id));
+            assert_eq!(advice, expected, "{states}");
+        }
+    }
+
+    #[test]
+    fn report_has_one_critical_finding_with_one_command() {
+        let report = Report::of(&examine("s3 s5 n5"), NOW_S);
+        let verdict = report.verdict();
+        assert_eq!(report.findings.len(), 1, "{report:?}");
+        assert!(verdict.remedy.contains("--survivor=m3"), "{verdict:?}");
+        assert!(
+            verdict
+                .command
+                .unwrap()
+                .ends_with("rescue.db --endpoints url3")
+        );
+
+        let verdict = Report::of(&examine("x0 n5 x0"), NOW_S).verdict();
+        assert!(verdict.remedy.contains("--survivor=m2"), "{verdict:?}");
+    }
+}

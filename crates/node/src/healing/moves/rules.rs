@@ -164,8 +164,10 @@ impl Move {
         let has_moved =
             self.phase != Phase::Settled || self.outdated_urls(members, member).is_some();
         let told = answer.summary.as_ref();
-        let is_apart =
-            told.is_some_and(|told| own.history.is_in_line_with(&told.history) == Some(false));
+        let is_apart = told.is_some_and(|told| {
+            own.history.is_in_line_with(&told.history) == Some(false)
+                || told.is_beyond(&own.history)
+        });
         if self.is_known_by(answer, !has_moved && !is_apart) {
             return Finding::Found;
         }

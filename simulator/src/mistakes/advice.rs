@@ -92,6 +92,16 @@ impl Run {
         writes
     }
 
+    /// Copies the open database of each member without files, as the manual says, and stops these members.
+    pub(super) fn copy_open_databases(&mut self) {
+        for number in self.side_of(false) {
+            if self.hosts[&number].loss.is_some() {
+                self.save_snapshot(number);
+                self.move_aside(number, SimDisk::new(number));
+            }
+        }
+    }
+
     fn save_snapshot(&mut self, number: u64) {
         self.take_backup(number);
         let backup = self.shelf.backup.as_deref().unwrap_or_default();

@@ -1,5 +1,5 @@
 //! Members with `--update-peer-urls`: whom they dial, and which URLs they record.
-use quorate_core::MemberChange;
+use quorate_core::{LineageSummary, MemberChange};
 use quorate_node::healing::moves::{Finding, Move};
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb::Member;
@@ -99,7 +99,10 @@ impl Run {
     fn find(&self, number: u64, members: &[Member], member: &Member) -> Option<Vec<String>> {
         let host = &self.hosts[&number];
         let state = &host.moving.as_ref()?.state;
-        let own = host.history_summary(None)?;
+        let own = LineageSummary {
+            history: host.member()?.lineage()?.clone(),
+            ..host.history_summary(None)?
+        };
         let ask = |urls: &Vec<String>| self.answer(number, urls.clone(), false);
         let is_found = |urls: &Vec<String>| match state.judge(&own, members, member, &ask(urls)) {
             Finding::Found => true,

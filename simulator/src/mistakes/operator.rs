@@ -379,17 +379,26 @@ impl Run {
                 return Ok(());
             }
         }
-        let describe = |host: &Host| (host.address, host.process, self.leader_of(host.address));
+        Err(Violation::new("there is a way out", self.describe_hosts()))
+    }
+
+    pub(super) fn describe_hosts(&self) -> String {
+        let describe = |host: &Host| {
+            let links = host.machine.links.len();
+            (
+                host.address,
+                host.process,
+                self.leader_of(host.address),
+                links,
+            )
+        };
         let states = Vec::from_iter(self.hosts.values().map(describe));
-        Err(Violation::new(
-            "there is a way out",
-            format!("the hosts, their processes and leaders: {states:?}"),
-        ))
+        format!("the hosts, their processes, leaders and links: {states:?}")
     }
 
     /// Does what etcd needs too: updates the URL of a leader that was forced at a new address, and removes a member that has never
-    /// started because its flags name another cluster.
-    fn correct_member_list(&mut self) -> CheckResult {
+    /// started because it has moved, or its flags name another cluster.
+    pub(super) fn correct_member_list(&mut self) -> CheckResult {
         let Some(leader) = self.leader().filter(|_| self.is_scripted) else {
             return Ok(());
         };
@@ -404,7 +413,7 @@ impl Run {
             let host = address.and_then(|address| self.hosts.get(&address));
             if id == machine.member_id && member.peer_ur_ls != peer_urls {
                 changes.push(MemberChange::Update { id, peer_urls });
-            } else if !member.has_started() && host.is_some_and(is_elsewhere) {
+            } else if !member.has_started() && host.is_none_or(is_elsewhere) {
                 changes.push(MemberChange::Remove { id });
             }
         }

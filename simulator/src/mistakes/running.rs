@@ -278,6 +278,8 @@ impl Run {
                 .map(|id| (*id, Some("3.7.1".to_owned())));
             running.member.handle_member_versions(&Vec::from_iter(ids));
         }
+        // A member with `--update-peer-urls` does not use a stored URL, not even for one message.
+        self.host(number).redial();
         let mut images = std::mem::take(&mut actions.images).into_iter();
         for message in std::mem::take(&mut actions.send) {
             let image = (message.r#type() == MessageType::MsgSnap).then(|| images.next());

@@ -1,5 +1,5 @@
 //! Tests that run whole clusters. `cargo xtask sim` runs many more.
-use quorate_simulator::plan::{FaultKind, HEALING_SEEDS_FROM, Plan, ShrinkOptions};
+use quorate_simulator::plan::{FaultKind, Focus, HEALING_SEEDS_FROM, Plan, ShrinkOptions};
 use quorate_simulator::{Canary, Report, RunResult, Trace, run_canary_seed, run_seed, shrink};
 
 /// Returns options for runs that are shorter than those of the program, since tests are built without optimization.
@@ -105,6 +105,31 @@ fn mistakes_of_the_operator_destroy_no_write() {
         "history was disowned",
         "member rejoined after a mistake",
         "member went on alone after a mistake",
+    ] {
+        assert!(coverage.count(name) > 0, "{name:?} never happened");
+    }
+}
+
+#[test]
+fn pairs_and_sequences_of_actions_pass_all_checks() {
+    use quorate_simulator::{PAIR_SEEDS, PAIR_SEEDS_FROM};
+    let pairs = (0..PAIR_SEEDS)
+        .step_by(199)
+        .map(|number| PAIR_SEEDS_FROM + number);
+    let sequences = (0..)
+        .map(Focus::seed)
+        .filter(|seed| Focus::of_seed(*seed) == Some(Focus::Sequences))
+        .take(30);
+    let mut coverage = quorate_simulator::coverage::Coverage::default();
+    for seed in pairs.chain(sequences) {
+        let report = run(seed);
+        assert_eq!(report.ended, RunResult::Clean, "seed {seed}");
+        coverage.add(&report.coverage);
+    }
+    for name in [
+        "member resumed with its directory",
+        "member gave up its lost files",
+        "member recorded a new peer URL",
     ] {
         assert!(coverage.count(name) > 0, "{name:?} never happened");
     }

@@ -253,8 +253,16 @@ impl Sequence {
     }
 
     fn rehearse(&mut self, placing: Placing, rehearsal: Rehearsal) -> CheckResult {
-        let must_serve = self.is_whole()? && placing == Placing::IntoEmpty;
+        let must_serve = self.is_whole()? && !self.has_chosen && placing == Placing::IntoEmpty;
         let originals = self.addresses(ALL);
+        // A member without data is no copy. If its list has an address of the original, it is meant to join that.
+        let has_data = |address: &u64| {
+            let host = &self.run.hosts[address];
+            host.loss.is_none() && host.has_log_and_database()
+        };
+        if rehearsal == Rehearsal::WithOldAddress && !originals.iter().all(has_data) {
+            return Ok(());
+        }
         let mut list = Vec::from_iter(originals.iter().map(|a| COPY_SITE + number_of(*a)));
         let mut earlier = self.run.take_copies();
         if rehearsal == Rehearsal::WithOldAddress {

@@ -131,8 +131,12 @@ impl Sequence {
                 host.end(None, if number > 1 { u64::MAX } else { 0 });
             }
             for number in [2, 3] {
-                self.run.wait(70)?;
-                self.run.add_learner(1, number)?;
+                for _ in 0..VISITS_MAX {
+                    self.run.wait(70)?;
+                    if self.run.add_learner(1, number)?.is_some() {
+                        break;
+                    }
+                }
                 self.run.host(number).end(None, 0);
             }
         }
@@ -232,14 +236,19 @@ impl Sequence {
             }
             let has_lost_files = self.run.hosts.values().any(|host| host.loss.is_some());
             if has_lost_files {
-                self.run.follow_doctor()?;
+                // Members that have had no leader since their start do not respond to `doctor`.
+                if !self.run.follow_doctor()? {
+                    self.run.copy_open_databases();
+                    self.has_chosen = true;
+                }
             } else if self.has_chosen {
                 return self.run.find_way_out();
             } else {
                 self.mend(visit)?;
             }
         }
-        let text = "the advice does not lead to a whole cluster";
+        let hosts = self.run.describe_hosts();
+        let text = format!("the advice does not lead to a whole cluster; {hosts}");
         Err(Violation::new("a quorum with good data serves", text))
     }
 
@@ -265,6 +274,7 @@ impl Sequence {
                 false => self.run.follow_doctor().map(drop),
             };
         };
+        self.run.correct_member_list()?;
         for address in side {
             let host = &self.run.hosts[&address];
             let has_data = host.has_log_and_database() && host.lost_id.is_none();

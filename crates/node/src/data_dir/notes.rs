@@ -235,3 +235,35 @@ pub fn store_loss(
 pub fn store_sources(disk: &dyn Disk, data_dir: &Path, urls: &[Vec<String>]) -> Result<(), Error> {
     write(disk, data_dir, PEERS, &urls)
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_disk::SimDisk;
+
+    use super::*;
+
+    #[test]
+    fn lineage_is_read_whole_after_each_term() {
+        let disk = SimDisk::new(1);
+        let dir = Path::new("/data");
+        disk.create_dir_all(&dir.join("member")).unwrap();
+        let owner = Identity {
+            cluster_id: 1,
+            member_id: 2,
+        };
+        let mut lineage = Lineage::default();
+        for term in 1..=20 {
+            let entry = quorate_wal::Entry {
+                term,
+                index: term,
+                kind: 0,
+                data: "request".into(),
+            };
+            lineage.extend(&[entry], term);
+            store_history(&disk, dir, owner, &lineage, 4).unwrap();
+            assert_eq!(read_lineage(&disk, dir, owner).as_ref(), Some(&lineage));
+        }
+        remove(&disk, dir, OLDER_HISTORY).unwrap();
+        assert_eq!(read_lineage(&disk, dir, owner), Some(lineage.newest(4)));
+    }
+}

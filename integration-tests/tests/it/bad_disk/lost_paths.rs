@@ -370,6 +370,26 @@ fn copy_up_of_an_overlay_is_no_loss() {
 }
 
 #[test]
+fn doctor_names_the_intact_member_and_reports_its_recovery() {
+    let mut site = Site::with_data(&[]);
+    site.take_volumes(&[0], "moved");
+    site.wait_logged(0, LOST);
+    site.put(2, "newest");
+    site.take_volumes(&[1], "moved");
+    site.wait_logged(1, LOST);
+    wait_for("--survivor=m2", || site.ctl(2, "doctor"));
+    assert_eq!(site.ctl(2, "doctor").matches("snapshot save").count(), 1);
+
+    site.kill(&ALL);
+    site.serve(&[2], &["--survivor=m2"]);
+    assert_has(&site.ctl(2, "doctor"), &["have yet to join: 2"]);
+    site.serve(&[0, 1], &["--survivor=m2"]);
+    site.expect_three_voters();
+    site.expect_key(&ALL, "newest");
+    assert!(!site.ctl(2, "doctor").contains("under way"));
+}
+
+#[test]
 fn doctor_reports_lost_files_although_nobody_can_log_in() {
     let mut site = Site::with_data(&["--bcrypt-cost=4"]);
     for line in ["user add root:secret", "auth enable"] {

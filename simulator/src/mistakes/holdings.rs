@@ -111,6 +111,11 @@ fn holdings_on(machine: &Machine, disk: &SimDisk, entries: Entries) -> Holdings 
 }
 
 impl Host {
+    /// Returns the writes in its current directory.
+    pub(super) fn writes_at_path(&self) -> BTreeSet<u64> {
+        holdings_on(&self.machine, &self.machine.disk, Entries::All).all
+    }
+
     /// Returns the writes that its member serves.
     pub(super) fn served_writes(&self) -> BTreeSet<u64> {
         let all = RangeRequest {

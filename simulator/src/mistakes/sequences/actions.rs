@@ -110,11 +110,7 @@ impl Sequence {
             Action::Cut(member) => self.run.isolated.extend(self.addresses(&[member])),
             Action::Heal => self.run.isolated.clear(),
             Action::Age => self.age()?,
-            Action::Lose(loss, members) => {
-                for address in self.addresses(members) {
-                    self.run.host(address).lose_directory(loss);
-                }
-            }
+            Action::Lose(loss, members) => self.lose(loss, members),
             Action::Return => self.return_directories(),
             Action::Wipe(members) => {
                 for address in self.choose(members) {
@@ -199,6 +195,23 @@ impl Sequence {
     fn choose(&mut self, members: &[u64]) -> Vec<u64> {
         self.has_chosen = true;
         self.stop(members)
+    }
+
+    /// Takes directories from their paths. Stopped members that are then a majority of their list cannot tell that from a first start.
+    fn lose(&mut self, loss: Loss, members: Members) {
+        for address in self.addresses(members) {
+            self.run.host(address).lose_directory(loss);
+        }
+        let hosts = &self.run.hosts;
+        let is_empty = |address: &&u64| {
+            let host = hosts.get(*address);
+            host.is_some_and(|host| host.member().is_none() && !host.has_log_and_database())
+        };
+        let may_bootstrap = |address: &u64| {
+            let list = &hosts[address].settings.initial;
+            list.iter().filter(is_empty).count() > list.len() / 2
+        };
+        self.has_chosen |= self.addresses(ALL).iter().any(may_bootstrap);
     }
 
     fn age(&mut self) -> CheckResult {

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use quorate_disk::SimDisk;
 
 use self::actions::{ACTIONS, Action};
-use super::host::{Process, name_of};
+use super::host::name_of;
 use super::{CheckResult, Run};
 use crate::check::Violation;
 use crate::node::peer_url;
@@ -277,8 +277,8 @@ impl Sequence {
         self.run.correct_member_list()?;
         for address in side {
             let host = &self.run.hosts[&address];
-            let has_data = host.has_log_and_database() && host.lost_id.is_none();
-            let is_out = host.process != Process::Running && !has_data;
+            let has_data = !host.writes_at_path().is_empty() && host.lost_id.is_none();
+            let is_out = self.run.leader_of(address) != Some(leader) && !has_data;
             if !self.is_listed_at(leader, address) {
                 self.update_url(address)?;
             } else if is_out && visit > 0 {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use quorate_core::MemberChange;
 use quorate_disk::SimDisk;
 use quorate_insight::Metrics;
-use quorate_insight::doctor::{Examined, Recommendation, Remedy, recommend};
+use quorate_insight::doctor::{Examined, Remedy, recommend};
 use quorate_insight::status_error::LOST_FILES;
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
@@ -47,10 +47,17 @@ impl Host {
             errors: Vec::from_iter(loss.map(|cause| format!("{LOST_FILES}: {cause}"))),
             ..pb::StatusResponse::default()
         });
-        let is_kept = u8::from(status.is_data_kept());
-        examined.metrics = Some(Metrics::parse(&format!(
-            "quorate_server_data_kept {is_kept}"
-        )));
+        let mut metrics = format!(
+            "quorate_server_data_kept {}",
+            u8::from(status.is_data_kept())
+        );
+        if !status.ignored_peers().is_empty() {
+            metrics += "\nquorate_ignored_peer_up 1";
+        }
+        for id in self.machine.links.keys() {
+            metrics += &format!("\netcd_network_active_peers{{Remote=\"{id}\"}} 1");
+        }
+        examined.metrics = Some(Metrics::parse(&metrics));
         examined
     }
 }
@@ -60,13 +67,18 @@ impl Run {
     pub(super) fn follow_doctor(&mut self) -> CheckResult<bool> {
         let side = self.side_of(false);
         let members = Vec::from_iter(side.iter().map(|number| self.hosts[number].examine()));
-        let Some(Recommendation { remedy, member }) = recommend(&members) else {
+        let Some(recommendation) = recommend(&members) else {
             return Ok(false);
         };
-        let chosen = member.endpoint.parse().unwrap_or_default();
+        let address_of = |member: &Examined| member.endpoint.parse().unwrap_or_default();
+        let remedy = recommendation.remedy;
+        let chosen = address_of(recommendation.member);
         let advice = format!("{remedy:?} for m{chosen}");
         self.note(&format!("the operator follows doctor: {advice}"));
         let before = self.all_copies();
+        for outsider in recommendation.outsiders(&members) {
+            self.save_snapshot(address_of(outsider));
+        }
         if remedy != Remedy::Replace {
             self.save_snapshot(chosen);
         }

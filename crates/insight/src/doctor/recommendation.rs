@@ -6,6 +6,8 @@
 //! | has a leader, but that is not proven | saving the newest member without files, and replacing it |
 //! | has none, and a member with its files is among the newest | making that one the survivor |
 //! | has none otherwise | saving the newest member, and restoring that snapshot |
+//!
+//! Revisions of different lineages cannot be compared. So a member without files is saved too, unless it is connected to the named one and ignores no peer.
 
 use super::{Examined, Report};
 use crate::status_error::StatusError;
@@ -63,6 +65,16 @@ pub fn recommend(members: &[Examined]) -> Option<Recommendation<'_>> {
 }
 
 impl Recommendation<'_> {
+    /// Returns the other `members` that must be saved first, because the named one may have another lineage.
+    pub fn outsiders(self, members: &[Examined]) -> impl Iterator<Item = &Examined> {
+        let named = self.member.member.id;
+        members.iter().filter(move |other| {
+            let is_in_line = other.reaches(named) == Some(true) && !other.ignores_a_peer();
+            let is_at_risk = other.loss().is_some() && !other.is_data_kept();
+            is_at_risk && other.member.id != named && !is_in_line
+        })
+    }
+
     /// Describes the remedy, for a person who has already read which members are affected.
     pub(super) fn describe(self) -> String {
         let label = self.member.label();
@@ -117,6 +129,19 @@ impl Report {
                 member.endpoint
             ));
         }
+        for outsider in recommendation.outsiders(members) {
+            let problem = format!(
+                "{} has lost its files, and may have another lineage than {}.",
+                outsider.label(),
+                member.label()
+            );
+            let remedy = "save this member too before you stop it, because it may have writes that the others lack";
+            let finding = self.add("files", Some(outsider), problem, remedy);
+            finding.critical().run(&format!(
+                "snapshot save rescue-{:x}.db --endpoints {}",
+                outsider.member.id, outsider.endpoint
+            ));
+        }
         true
     }
 
@@ -148,6 +173,11 @@ impl Examined {
     pub(super) fn loss(&self) -> Option<&String> {
         let mut errors = self.status.iter().flat_map(|status| &status.errors);
         errors.find(|text| StatusError::of(text) == StatusError::LostFiles)
+    }
+
+    fn ignores_a_peer(&self) -> bool {
+        let metrics = self.metrics.as_ref();
+        metrics.is_some_and(|metrics| metrics.value("quorate_ignored_peer_up").is_some())
     }
 
     fn is_data_kept(&self) -> bool {
@@ -203,13 +233,15 @@ mod tests {
     use super::*;
     use crate::status_error::LOST_FILES;
 
+    const LINKS: &str = "etcd_network_active_peers{Remote=\"3\"} 1";
+
     /// Examines members, each given by a state and a revision. It has a leader (`L`), has none (`n`), has lost its files (`s`), has lost
     /// them and found its data in the cluster (`k`), or is down (`x`).
     fn examine(states: &str) -> Vec<Examined> {
         let examine = |(id, text): (u64, &str)| {
             let (state, revision) = text.split_at(1);
             let metrics = format!(
-                "quorate_server_lagging 0\nquorate_server_data_kept {}",
+                "{LINKS}\nquorate_server_lagging 0\nquorate_server_data_kept {}",
                 u8::from(state == "k")
             );
             let mut member = member(id, &metrics);
@@ -251,6 +283,24 @@ mod tests {
             let advice = recommend(&members).map(|advice| (advice.remedy, advice.member.member.id));
             assert_eq!(advice, expected, "{states}");
         }
+    }
+
+    #[test]
+    fn members_of_other_lineages_are_saved_too() {
+        let mut members = examine("s3 s3 s9 s3");
+        let ignored = format!("{LINKS}\nquorate_ignored_peer_up 1");
+        members[0].metrics = Some(crate::Metrics::parse(&ignored));
+        members[1].metrics = Some(crate::Metrics::parse(""));
+        let findings = Report::of(&members, NOW_S).findings.into_iter();
+        let commands = Vec::from_iter(findings.filter_map(|finding| finding.command));
+        assert_eq!(
+            commands,
+            [
+                "quoratectl snapshot save rescue.db --endpoints url3",
+                "quoratectl snapshot save rescue-1.db --endpoints url1",
+                "quoratectl snapshot save rescue-2.db --endpoints url2",
+            ]
+        );
     }
 
     #[test]

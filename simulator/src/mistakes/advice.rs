@@ -79,6 +79,9 @@ impl Run {
         for outsider in recommendation.outsiders(&members) {
             self.save_snapshot(address_of(outsider));
         }
+        for silent in members.iter().filter(|member| member.status.is_err()) {
+            self.copy_open_files(address_of(silent));
+        }
         if remedy != Remedy::Replace {
             self.save_snapshot(chosen);
         }
@@ -104,14 +107,22 @@ impl Run {
         writes
     }
 
-    /// Copies the open database of each member without files, as the manual says, and stops these members.
+    /// Copies the open files of each member that has lost them, and stops these members.
     pub(super) fn copy_open_databases(&mut self) {
         for number in self.side_of(false) {
-            if self.hosts[&number].loss.is_some() {
-                self.save_snapshot(number);
+            if self.copy_open_files(number) {
                 self.move_aside(number, SimDisk::new(number));
             }
         }
+    }
+
+    /// Copies the open files of a member that serves no clients, as the manual says. Returns false if it has not lost them.
+    fn copy_open_files(&mut self, number: u64) -> bool {
+        let is_lost = self.hosts[&number].loss.is_some();
+        if is_lost {
+            self.shelf.writes.extend(self.writes_on(number));
+        }
+        is_lost
     }
 
     fn save_snapshot(&mut self, number: u64) {
@@ -125,7 +136,7 @@ impl Run {
         self.host(number).end(None, 0);
         let writes = self.writes_on(number);
         self.shelf.writes.extend(writes);
-        self.host(number).hidden = None;
+        self.host(number).hidden.clear();
         self.swap_volume(number, volume);
     }
 

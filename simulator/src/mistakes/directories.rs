@@ -36,7 +36,9 @@ impl Host {
         self.postponed_exit = None;
         if let Some(loss) = self.loss.take() {
             let closed = std::mem::replace(&mut self.machine.disk, SimDisk::new(self.address));
-            self.hidden = Some(closed).filter(|_| loss == Loss::Hidden);
+            if loss == Loss::Hidden {
+                self.hidden.push(closed);
+            }
             self.lost_id = None;
         }
     }
@@ -45,7 +47,7 @@ impl Host {
     pub(super) fn return_directory(&mut self) {
         self.loss.take_if(|loss| *loss == Loss::Hidden);
         if self.member().is_none()
-            && let Some(hidden) = self.hidden.take()
+            && let Some(hidden) = self.hidden.pop()
         {
             self.end(None, 0);
             self.machine.disk = hidden;

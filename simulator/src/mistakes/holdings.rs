@@ -76,10 +76,10 @@ fn writes_in_log(machine: &Machine, disk: &SimDisk, dir: &Path, entries: Entries
     counted.flat_map(|entry| writes_in(&entry.data)).collect()
 }
 
-/// Returns the writes in the open or the current directory of a host, and in its hidden one.
+/// Returns the writes in the open or the current directory of a host, and in its hidden ones.
 fn holdings(host: &Host, entries: Entries) -> Holdings {
     let mut holdings = holdings_on(&host.machine, &host.machine.disk, entries);
-    if let Some(disk) = &host.hidden {
+    for disk in &host.hidden {
         let hidden = holdings_on(&host.machine, disk, entries);
         holdings.all.extend(hidden.all);
         holdings.kept.extend(hidden.kept);

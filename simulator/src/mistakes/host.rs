@@ -52,12 +52,14 @@ pub(super) struct Host {
     pub(super) has_refused_state: bool,
     /// Time from which it has connections to its peers.
     pub(super) connected_ms: u64,
+    /// True if its member has begun without any state.
+    pub(super) has_joined: bool,
     /// True if it belongs to a copy of the cluster.
     pub(super) is_copy: bool,
     /// Fate of the directory that its member has open, if the path no longer leads there.
     pub(super) loss: Option<Loss>,
-    /// A directory that has left its path, and that no process has open.
-    pub(super) hidden: Option<SimDisk>,
+    /// The directories that have left its path, and that no process has open. The last one may come back.
+    pub(super) hidden: Vec<SimDisk>,
     /// The failure that ends its member once the directory is back.
     pub(super) postponed_exit: Option<(LastFailure, String)>,
     pub(super) moving: Option<Moving>,
@@ -132,9 +134,10 @@ impl Host {
             sources: Vec::new(),
             has_refused_state: false,
             connected_ms: 0,
+            has_joined: false,
             is_copy: false,
             loss: None,
-            hidden: None,
+            hidden: Vec::new(),
             postponed_exit: None,
             moving: None,
         }

@@ -16,6 +16,7 @@ mod crash_points;
 mod directories;
 mod holdings;
 mod host;
+mod joins;
 mod local_steps;
 mod moves;
 mod operator;

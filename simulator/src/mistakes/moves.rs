@@ -136,7 +136,10 @@ impl Run {
     pub(super) fn check_stream(&self, number: u64, to: u64) -> CheckResult {
         let host = &self.hosts[&number];
         let is_across = self.hosts.get(&to).is_some_and(|other| {
-            other.is_copy != host.is_copy && other.machine.cluster_id == host.machine.cluster_id
+            // A member without state belongs to any cluster that lists its ID at its address.
+            let is_listed = other.has_joined && host.settings.initial.contains(&to);
+            let is_of_cluster = other.machine.cluster_id == host.machine.cluster_id;
+            other.is_copy != host.is_copy && is_of_cluster && !is_listed
         });
         if is_across && host.flags.new_peer_urls.is_some() {
             let text = format!("m{number} opens a stream to m{to}");

@@ -67,7 +67,7 @@ impl Run {
         let reached = dialed
             .iter()
             .filter(|(id, to)| self.is_peer_at(number, *id, *to));
-        let peers = Vec::from_iter(reached.copied());
+        let mut peers = Vec::from_iter(reached.copied());
         for &(id, to) in &dialed {
             if self.rejects(to, number)
                 && let Some(member) = self.host(number).member_mut()
@@ -78,6 +78,7 @@ impl Run {
         for (_, to) in &peers {
             self.request_list(*to, number)?;
         }
+        peers.retain(|(_, to)| !self.rejects(*to, number));
         let host = self.host(number);
         let links = &mut host.machine.links;
         links.retain(|id, _| peers.iter().any(|(peer, _)| peer == id));

@@ -144,7 +144,7 @@ impl Run {
 
     fn ask_initial_cluster(&mut self, number: u64, decision: &Decision) -> CheckResult<Step> {
         if decision.plan == Plan::Join {
-            return Ok(self.listed_start(number).map_or(WAIT, Step::Open));
+            return Ok(self.listed_start(number)?.map_or(WAIT, Step::Open));
         }
         if self.is_bootstrapped(number, &decision.start) {
             self.fail(
@@ -390,6 +390,7 @@ impl Run {
         host.machine.member_id = id;
         host.machine.cluster_id = cluster_id;
         host.machine.rejoins = host.flags.rejoins;
+        host.has_joined = matches!(start, Start::Join { .. });
         let remotes = match start {
             Start::Join { members, .. } => members,
             Start::Restart | Start::Found { .. } => Vec::new(),

@@ -96,22 +96,6 @@ impl Run {
         }
     }
 
-    /// Returns the start of a member that the operator has added, if another one lists it.
-    pub(super) fn listed_start(&self, number: u64) -> Option<Start> {
-        self.hosts
-            .iter()
-            .filter(|(to, host)| {
-                self.reaches(number, **to) && host.is_copy == self.hosts[&number].is_copy
-            })
-            .find_map(|(to, host)| {
-                let members = host.member()?.status().members();
-                let own = members
-                    .iter()
-                    .find(|m| m.peer_ur_ls == [peer_url(number)] && !m.has_started())?;
-                self.join(*to, MemberId(own.id))
-            })
-    }
-
     pub(super) fn add_learner(&mut self, to: u64, number: u64) -> CheckResult<Option<Start>> {
         let peer_urls = vec![peer_url(number)];
         let is_learner = true;

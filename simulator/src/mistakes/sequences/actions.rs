@@ -2,7 +2,7 @@
 use quorate_core::MemberChange;
 use quorate_disk::SimDisk;
 
-use super::Sequence;
+use super::{LONG_STEPS, Sequence};
 use crate::check::Violation;
 use crate::mistakes::CheckResult;
 use crate::mistakes::directories::{Loss, copy_over};
@@ -17,7 +17,7 @@ const COPY_SITE: u64 = 4 * SITE_SIZE;
 const AGE_TERMS: u64 = 6;
 
 type Members = &'static [u64];
-const ALL: Members = &[1, 2, 3, 4];
+const ALL: Members = &[1, 2, 3, 4, 5];
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Action {
@@ -42,7 +42,10 @@ pub(super) enum Action {
     DropFlag,
     /// Moves one member with `member update`. The lists of the others stay.
     MoveAlone(u64),
-    Add,
+    /// The same, and starts it with the flag and the addresses that all members will have later.
+    MoveAhead(u64),
+    /// Adds the members one after the other.
+    Add(Members),
     Remove(u64),
     Replace(u64),
     Force(u64),
@@ -95,7 +98,7 @@ pub(super) const ACTIONS: &[Action] = {
         Rehearse(IntoEmpty, Rehearsal::Plain), Rehearse(Over, Rehearsal::Plain),
         Rehearse(IntoEmpty, Rehearsal::Interrupted), Rehearse(IntoEmpty, Rehearsal::WithOldAddress),
         Move(M::Plain), Move(M::Interrupted), Move(M::WithoutFlag), Move(M::OneLate), Move(M::OneStays),
-        SetFlag, DropFlag, MoveAlone(3), Add, Remove(3), Replace(1), Replace(2),
+        SetFlag, DropFlag, MoveAlone(3), MoveAhead(1), Add(&[4]), Add(&[4, 5]), Remove(3), Replace(1), Replace(2),
         Force(1), Force(3), Survive(&[3]), Survive(&[1, 2, 3]), Restore(&[1, 2]), Restore(ALL),
         ToggleRejoin, FollowDoctor,
     ]
@@ -124,7 +127,13 @@ impl Sequence {
             Action::SetFlag => self.set_flag()?,
             Action::DropFlag => self.drop_flag(),
             Action::MoveAlone(member) => self.move_alone(member)?,
-            Action::Add => self.add()?,
+            Action::MoveAhead(member) => self.move_ahead(member)?,
+            Action::Add(members) => {
+                for (position, &member) in members.iter().enumerate() {
+                    self.run.wait(if position > 0 { LONG_STEPS } else { 0 })?;
+                    self.add(member)?;
+                }
+            }
             Action::Remove(member) => self.remove(member)?,
             Action::Replace(member) => {
                 for address in self.addresses_if_whole(member)? {
@@ -395,6 +404,18 @@ impl Sequence {
         Ok(())
     }
 
+    fn move_ahead(&mut self, member: u64) -> CheckResult {
+        let old = self.addresses(&[member]);
+        self.move_alone(member)?;
+        let moved = self.addresses(&[member]).into_iter();
+        for new in moved.filter(|address| !old.contains(address)) {
+            let all = self.addresses(ALL).into_iter();
+            let list = Vec::from_iter(all.map(|address| new - member + number_of(address)));
+            self.run.host(new).settings.take_flag(&list);
+        }
+        Ok(())
+    }
+
     /// Runs `member update` for the member that belongs at an address.
     pub(super) fn update_url(&mut self, address: u64) -> CheckResult {
         if let Some(leader) = self.run.leader()
@@ -407,13 +428,14 @@ impl Sequence {
         Ok(())
     }
 
-    /// Adds a fourth member, and writes it into the list of each member that has the flag.
-    fn add(&mut self) -> CheckResult {
+    /// Adds a member, and writes it into the list of each member that has the flag.
+    fn add(&mut self, member: u64) -> CheckResult {
         let Some(leader) = self.run.leader() else {
             return Ok(());
         };
-        let address = leader - number_of(leader) + 4;
-        if !self.addresses(&[4]).is_empty() || self.run.add_learner(leader, address)?.is_none() {
+        let address = leader - number_of(leader) + member;
+        if !self.addresses(&[member]).is_empty() || self.run.add_learner(leader, address)?.is_none()
+        {
             return Ok(());
         }
         let mut host = self.run.hosts[&leader].twin_at(address);

@@ -10,6 +10,7 @@
 //! | a quorum with good data serves | it does once the faults end, or the advice leads there without replacing a member that has its data |
 //! | a finished flag changes nothing | no member replaces a URL that is current |
 //! | a right flag is not refused | a member starts if its list has the address of each member |
+//! | a replacement is not refused | a new member joins although a peer still lists its predecessor |
 //! | a member tells the truth | one without files reports neither a leader nor a vote |
 mod actions;
 
@@ -269,16 +270,16 @@ impl Sequence {
         let Some(leader) = self.run.leader() else {
             let is_empty = |number: &&u64| !self.run.hosts[*number].has_log_and_database();
             let has_quorum = side.iter().filter(is_empty).count() * 2 < side.len();
-            return match has_quorum {
-                true => Ok(()),
-                false => self.run.follow_doctor().map(drop),
-            };
+            // If no member responds to `doctor`, the operator names a survivor.
+            self.has_chosen |= !has_quorum && !self.run.follow_doctor()?;
+            return Ok(());
         };
         self.run.correct_member_list()?;
         for address in side {
             let host = &self.run.hosts[&address];
             let has_data = !host.writes_at_path().is_empty() && host.lost_id.is_none();
-            let is_out = self.run.leader_of(address) != Some(leader) && !has_data;
+            let is_removed = self.run.listed_id(leader, address).is_none();
+            let is_out = self.run.leader_of(address) != Some(leader) && (!has_data || is_removed);
             if !self.is_listed_at(leader, address) {
                 self.update_url(address)?;
             } else if is_out && visit > 0 {

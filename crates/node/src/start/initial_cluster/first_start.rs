@@ -3,11 +3,11 @@
 //! | start | questions | ends |
 //! |---|---|---|
 //! | founds | all others at once, for their members | when they have responded, or their time is over |
-//! | joins | one after the other for their members, until one lists this member; then all at once for the version | after the last |
+//! | joins | one after the other for their members, until one lists this member as new; then all at once for the version | after the last |
 //!
 //! Source: etcd v3.7.1 server/etcdserver/bootstrap.go bootstrapNewClusterNoWAL, bootstrapExistingClusterNoWAL. Differs from
 //! etcd, which trusts the first response. Its sender may have lost its data too, or may not have applied the addition yet.
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use quorate_proto::MemberId;
 
@@ -86,6 +86,8 @@ pub struct FirstStart {
     questions: VecDeque<Question>,
     /// Number of questions that were sent and have no response yet.
     open_questions: usize,
+    /// IDs of the members that have run at this one's peer URLs, as far as the lists show.
+    used_ids: BTreeSet<MemberId>,
 }
 
 #[derive(Debug)]
@@ -94,7 +96,7 @@ enum Phase {
         start: Start,
         deadline_ms: u64,
     },
-    /// The error is that of the first list which does not fit.
+    /// The error is that of a list in which this member has run, or else of the first one that does not fit.
     FindingId(Option<JoinError>),
     CheckingVersions(Candidate),
     Refused(JoinError),
@@ -137,6 +139,7 @@ impl FirstStart {
             phase,
             questions: urls.into_iter().map(Question::Members).collect(),
             open_questions: 0,
+            used_ids: BTreeSet::new(),
         }
     }
 
@@ -223,11 +226,20 @@ impl FirstStart {
                 *deadline_ms = (*deadline_ms).min(now_ms + LATE_TIMEOUT_MS);
             }
             Phase::FindingId(first_error) => {
-                match cluster.find_member_id(name, initial, same_addresses) {
-                    Ok(member_id) => self.check_versions(member_id, cluster)?,
+                let member_id = match cluster.find_member_id(name, initial, same_addresses) {
+                    Ok(member_id) => member_id,
                     Err(error) => {
                         first_error.get_or_insert(error);
+                        return Ok(());
                     }
+                };
+                // An outdated list may still have the member that this one replaces.
+                if let Err(error) = cluster.check_not_bootstrapped(member_id.0, &[]) {
+                    *first_error = Some(error);
+                    self.used_ids.insert(member_id);
+                }
+                if !self.used_ids.contains(&member_id) {
+                    self.check_versions(member_id, cluster);
                 }
             }
             Phase::CheckingVersions(_) | Phase::Refused(_) => {}
@@ -235,16 +247,10 @@ impl FirstStart {
         Ok(())
     }
 
-    /// Queues the questions about the cluster version and a downgrade for all other members. Fails if `member_id` has
-    /// run before.
+    /// Queues the questions about the cluster version and a downgrade for all other members.
     ///
     /// Source: etcd v3.7.1 server/etcdserver/cluster_util.go isCompatibleWithCluster.
-    fn check_versions(
-        &mut self,
-        member_id: MemberId,
-        cluster: RunningCluster,
-    ) -> Result<(), JoinError> {
-        cluster.check_not_bootstrapped(member_id.0, &[])?;
+    fn check_versions(&mut self, member_id: MemberId, cluster: RunningCluster) {
         self.questions.clear();
         for other in cluster.members.iter().filter(|m| m.id != member_id.0) {
             let urls = &other.peer_ur_ls;
@@ -259,7 +265,6 @@ impl FirstStart {
             cluster_versions: Vec::new(),
             downgrades: false,
         });
-        Ok(())
     }
 }
 
@@ -394,6 +399,13 @@ mod tests {
     #[test]
     fn joining_member_asks_next_member_if_first_one_does_not_list_it() {
         assert_eq!(join("abc", &["BC", "BCa"], "3.7.0"), Ok(MemberId(3)));
+    }
+
+    #[test]
+    fn joining_member_passes_over_a_list_with_its_predecessor() {
+        assert_eq!(join("abc", &["ABC", "BCa"], "3.7.0"), Ok(MemberId(3)));
+        let error = join("abc", &["ABC", "aBC"], "3.7.0").unwrap_err();
+        assert_eq!(error.to_string(), "member 1 has already been bootstrapped");
     }
 
     #[test]

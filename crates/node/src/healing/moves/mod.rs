@@ -2,7 +2,7 @@
 //!
 //! 1. Each member asks the others at their listed and their stored URLs, and dials those that know it at its current address
 //!    (`search.rs`).
-//! 2. Members whose own stored URL was outdated replace the old URLs with ordinary member updates, also for members that are down.
+//! 2. Members whose own stored URL is outdated replace the old URLs with ordinary member updates, also for members that are down.
 //! 3. Once its database has URLs that are all current, each member logs that the flag can be removed.
 mod rules;
 mod search;

@@ -10,8 +10,8 @@
 //! | cannot tell its flag, as etcd, and is not at the URL that it has stored for itself | unless the cluster responds at that URL too |
 //! | any other | no |
 //!
-//! Only a member whose own stored URL was outdated at its start records URLs. It replaces those that the members had then, so a late
-//! member undoes nothing. Its own comes last, so that its next start continues an interrupted move.
+//! A member records URLs only if its own stored one is still outdated when it first reaches a quorum. So a late member undoes
+//! nothing. Its own URL comes last, so that its next start continues an interrupted move.
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_config::PeerUrlsByName;
@@ -37,12 +37,14 @@ pub struct Move {
     found: BTreeMap<u64, Vec<String>>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     /// The member has not seen itself in its member list yet.
     Unlisted,
-    /// Its stored URL was outdated. The map has the URLs from before the move, by member id.
-    Moving(BTreeMap<u64, Vec<String>>),
+    /// Its stored URL is outdated, and it has not reached a quorum yet.
+    Outdated,
+    /// Its cluster had the outdated URL too.
+    Recording,
     /// It has nothing to record.
     Settled,
 }
@@ -102,41 +104,31 @@ impl Move {
 
     /// Takes in the current member list. Returns true if that has begun a move.
     pub fn observe(&mut self, members: &[Member]) -> bool {
-        let Some(own) = members.iter().find(|member| member.id == self.own_id) else {
+        let own = members.iter().find(|member| member.id == self.own_id);
+        let Some(own) = own.filter(|_| self.phase == Phase::Unlisted) else {
             return false;
         };
-        let is_outdated = !self.is_own(&own.peer_ur_ls);
-        let is_first = self.phase == Phase::Unlisted;
-        if is_first {
-            self.phase = match is_outdated {
-                true => Phase::Moving(BTreeMap::new()),
-                false => Phase::Settled,
-            };
-        }
-        if is_outdated && let Phase::Moving(old) = &mut self.phase {
-            for member in members {
-                old.entry(member.id).or_insert(member.peer_ur_ls.clone());
-            }
-        }
-        is_first && is_outdated
+        self.phase = match self.is_own(&own.peer_ur_ls) {
+            true => Phase::Settled,
+            false => Phase::Outdated,
+        };
+        self.is_moving()
     }
 
     /// Returns true if this member may still have URLs to record.
     #[must_use]
     pub fn is_moving(&self) -> bool {
-        matches!(self.phase, Phase::Moving(_))
+        matches!(self.phase, Phase::Outdated | Phase::Recording)
     }
 
     /// Returns the URLs at which one of the `members` is asked, in that order.
     #[must_use]
     pub fn candidates(&self, members: &[Member], member: &Member) -> Vec<Vec<String>> {
         let mut candidates = Vec::from_iter(self.listed_urls(members, member).cloned());
-        let may_be_current = self.phase != Phase::Unlisted && !self.has_old_urls(member);
-        if may_be_current
-            && !candidates
-                .iter()
-                .any(|urls| is_same(urls, &member.peer_ur_ls))
-        {
+        let is_listed = candidates
+            .iter()
+            .any(|urls| is_same(urls, &member.peer_ur_ls));
+        if self.phase == Phase::Settled && !is_listed {
             candidates.push(member.peer_ur_ls.clone());
         }
         candidates
@@ -202,13 +194,15 @@ impl Move {
         }
         let mut due = Vec::from_iter(members.iter().filter_map(|member| {
             let urls = self.outdated_urls(members, member)?;
-            let may_replace = member.id == self.own_id || self.has_old_urls(member);
-            may_replace.then(|| (MemberId(member.id), urls.clone()))
+            Some((MemberId(member.id), urls.clone()))
         }));
         due.sort_by_key(|(id, _)| id.0 == self.own_id);
-        if due.is_empty() {
+        let is_own_due = due.iter().any(|(id, _)| id.0 == self.own_id);
+        if due.is_empty() || (self.phase == Phase::Outdated && !is_own_due) {
             self.phase = Phase::Settled;
+            return None;
         }
+        self.phase = Phase::Recording;
         first_accepted(due, members)
     }
 
@@ -226,15 +220,6 @@ impl Move {
         };
         let unsettled = members.iter().filter(|member| !is_settled(member));
         unsettled.map(|member| MemberId(member.id)).collect()
-    }
-
-    /// Returns true if a member has not got new URLs in this member's move yet.
-    fn has_old_urls(&self, member: &Member) -> bool {
-        let Phase::Moving(old) = &self.phase else {
-            return false;
-        };
-        old.get(&member.id) == Some(&member.peer_ur_ls)
-            || member.peer_ur_ls == [parking_url(MemberId(member.id))]
     }
 
     /// Returns the listed URLs of one of the `members`, if it has others stored.
@@ -268,13 +253,8 @@ pub(crate) fn is_same(urls: &[String], others: &[String]) -> bool {
     BTreeSet::from_iter(urls) == BTreeSet::from_iter(others)
 }
 
-/// Returns a URL that leads nowhere. A member has it while another one takes over its address.
-fn parking_url(id: MemberId) -> String {
-    format!("unix://moving-{id}:0")
-}
-
 /// Returns the first of the `due` updates that the cluster accepts now. It rejects a URL that another member has, so if members have
-/// swapped their addresses, one of them first gets a placeholder URL.
+/// swapped their addresses, one of them first gets a URL that leads nowhere.
 fn first_accepted(due: Vec<Update>, members: &[Member]) -> Option<Update> {
     // Returns another member that still has one of the update's URLs.
     let blocker_of = |(id, urls): &Update| {
@@ -285,7 +265,7 @@ fn first_accepted(due: Vec<Update>, members: &[Member]) -> Option<Update> {
         return Some(update.clone());
     }
     let id = MemberId(blocker_of(due.first()?)?.id);
-    Some((id, vec![parking_url(id)]))
+    Some((id, vec![format!("unix://moving-{id}:0")]))
 }
 
 #[cfg(test)]

@@ -104,6 +104,12 @@ fn late_member_does_not_undo_an_update() {
 }
 
 #[test]
+fn member_that_was_moved_by_hand_records_nothing() {
+    let mut state = started(&["x", "y", "z"], &members(&["a", "b", "c"]));
+    assert_eq!(state.next_update(&members(&["x", "b", "c"])), None);
+}
+
+#[test]
 fn name_of_two_members_updates_neither() {
     let mut stored = members(&["a", "b", "c"]);
     stored[2].name = "m2".to_owned();

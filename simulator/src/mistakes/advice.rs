@@ -19,8 +19,13 @@ use crate::node::peer_url;
 const HEALTH_STEPS: u64 = 60;
 
 impl Host {
-    /// Returns what `doctor` learns from this host.
-    fn examine(&self) -> Examined {
+    pub(super) fn is_ready(&self) -> bool {
+        let running = self.machine.running.as_ref();
+        running.is_some_and(|running| running.is_ready)
+    }
+
+    /// Returns what `doctor` learns from this host. A member that serves no clients yet responds only if it `is_relayed` by a peer.
+    fn examine(&self, is_relayed: bool) -> Examined {
         let listed = pb::Member {
             id: self.machine.member_id.0,
             name: name_of(self.address),
@@ -29,7 +34,7 @@ impl Host {
         };
         let mut examined = Examined::unseen(listed, "it is down".to_owned());
         let running = self.machine.running.as_ref();
-        let Some(running) = running.filter(|running| running.is_ready) else {
+        let Some(running) = running.filter(|running| running.is_ready || is_relayed) else {
             examined.is_refusing = true;
             return examined;
         };
@@ -66,7 +71,14 @@ impl Run {
     /// Follows the recommendation of `doctor`. Returns false if there is none. No write may lose its last copy by that.
     pub(super) fn follow_doctor(&mut self) -> CheckResult<bool> {
         let side = self.side_of(false);
-        let members = Vec::from_iter(side.iter().map(|number| self.hosts[number].examine()));
+        let examine = |number: &u64| {
+            let host = &self.hosts[number];
+            let relays = |peer: &Host| {
+                peer.is_ready() && host.machine.links.contains_key(&peer.machine.member_id)
+            };
+            host.examine(side.iter().any(|peer| relays(&self.hosts[peer])))
+        };
+        let members = Vec::from_iter(side.iter().map(examine));
         let Some(recommendation) = recommend(&members) else {
             return Ok(false);
         };
@@ -125,8 +137,9 @@ impl Run {
         is_lost
     }
 
+    /// Saves the database of a member, with `snapshot save` or as a copy of the open file.
     fn save_snapshot(&mut self, number: u64) {
-        self.take_backup(number);
+        self.shelf.backup = self.hosts[&number].machine.save_backup().ok();
         let backup = self.shelf.backup.as_deref().unwrap_or_default();
         self.shelf.writes.extend(writes_in(backup));
     }

@@ -6,14 +6,14 @@ use quorate_config::{InitialClusterConfig, Url};
 use quorate_core::{LineageSummary, Member, backend_path};
 use quorate_disk::{Disk as _, OpenMode, SimDisk};
 use quorate_node::bootstrap::Start;
+use quorate_node::healing::moves::Move;
 use quorate_node::start::{
     Decision, FirstState, Flags, Initial, Inquiry, LastFailure, StartMachine,
 };
-use quorate_proto::MemberId;
+use quorate_proto::{MemberId, etcdserverpb as pb};
 use quorate_wal::Identity;
 
 use super::directories::Loss;
-use super::moves::Moving;
 use crate::node::{DATA_DIR, Machine, peer_url};
 use crate::plan::Limits;
 
@@ -52,8 +52,8 @@ pub(super) struct Host {
     pub(super) has_refused_state: bool,
     /// Time from which it has connections to its peers.
     pub(super) connected_ms: u64,
-    /// True if its member has begun without any state.
-    pub(super) has_joined: bool,
+    /// Members of the cluster that its member joins.
+    pub(super) members_at_join: Vec<pb::Member>,
     /// True if it belongs to a copy of the cluster.
     pub(super) is_copy: bool,
     /// Fate of the directory that its member has open, if the path no longer leads there.
@@ -62,7 +62,8 @@ pub(super) struct Host {
     pub(super) hidden: Vec<SimDisk>,
     /// The failure that ends its member once the directory is back.
     pub(super) postponed_exit: Option<(LastFailure, String)>,
-    pub(super) moving: Option<Moving>,
+    /// The state of its running member, if that has `--update-peer-urls`.
+    pub(super) moving: Option<Move>,
 }
 
 /// The flags of the next process.
@@ -77,6 +78,8 @@ pub(super) struct Settings {
     pub(super) shadows: bool,
     /// `--update-peer-urls`.
     pub(super) moves: bool,
+    /// Address in `--initial-advertise-peer-urls`, if that is not the host's.
+    pub(super) advertises: Option<u64>,
     pub(super) first_state: FirstState,
     pub(super) survivor: Option<String>,
     pub(super) set_aside: Option<u64>,
@@ -134,7 +137,7 @@ impl Host {
             sources: Vec::new(),
             has_refused_state: false,
             connected_ms: 0,
-            has_joined: false,
+            members_at_join: Vec::new(),
             is_copy: false,
             loss: None,
             hidden: Vec::new(),
@@ -172,7 +175,8 @@ impl Host {
         let is_sent = settings.survivor.is_some() || settings.set_aside.is_some();
         Flags {
             peer_urls: vec![peer_url(self.address)],
-            advertised_urls: vec![peer_url(self.address)],
+            advertised_urls: vec![peer_url(settings.advertises.unwrap_or(self.address))],
+            own_urls_difference: settings.advertises.map(peer_url),
             initial: match initial.len() {
                 _ if settings.joins => Initial::Existing,
                 1 => Initial::Alone,
@@ -208,6 +212,18 @@ impl Host {
 
     pub(super) fn member(&self) -> Option<&Member> {
         self.machine.member()
+    }
+
+    /// Returns the member list that its member serves to its peers.
+    pub(super) fn served_members(&self) -> Option<Vec<pb::Member>> {
+        let status = self.member()?.status();
+        let own = self.machine.member_id;
+        let members = status.members();
+        let is_known = members.iter().any(|m| m.id == own.0) || status.is_removed(own);
+        Some(match is_known || self.members_at_join.is_empty() {
+            true => members.to_vec(),
+            false => self.members_at_join.clone(),
+        })
     }
 
     pub(super) fn member_mut(&mut self) -> Option<&mut Member> {

@@ -1,6 +1,6 @@
 //! Members with `--update-peer-urls`: whom they dial, and which URLs they record.
 use quorate_core::{LineageSummary, MemberChange};
-use quorate_node::healing::moves::{Finding, Move};
+use quorate_node::healing::moves::Finding;
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb::Member;
 
@@ -12,35 +12,19 @@ use crate::node::{machine_at, peer_url};
 /// Time between two rounds of questions and updates, in milliseconds.
 const ROUND_MS: u64 = 300;
 
-/// The state of a running member that has the flag.
-pub(super) struct Moving {
-    state: Move,
-    /// Members of the cluster that it joins.
-    remotes: Vec<Member>,
-}
-
 impl Host {
     /// Begins the move of a member that has just started, if it has the flag.
     pub(super) fn begin_move(&mut self) {
-        let state = self.flags.new_move(self.machine.member_id.0);
-        self.moving = state
-            .zip(self.machine.running.as_mut())
-            .map(|(state, running)| Moving {
-                state,
-                remotes: std::mem::take(&mut running.remotes),
-            });
+        self.moving = self.flags.new_move(self.machine.member_id.0);
+        if let (Some(_), Some(running)) = (&self.moving, &mut self.machine.running) {
+            running.remotes.clear();
+        }
         self.redial();
     }
 
     /// Returns the members that a member with the flag looks for.
     fn sought_members(&self) -> Option<Vec<Member>> {
-        let remotes = &self.moving.as_ref()?.remotes;
-        let members = self.member()?.status().members();
-        let is_listed = members.iter().any(|m| m.id == self.machine.member_id.0);
-        Some(match is_listed || remotes.is_empty() {
-            true => members.to_vec(),
-            false => remotes.clone(),
-        })
+        self.moving.as_ref().and_then(|_| self.served_members())
     }
 
     /// Lets a member with the flag dial only the addresses at which it has found its peers.
@@ -49,10 +33,10 @@ impl Host {
         let (Some(moving), Some(running)) = (&mut self.moving, &mut self.machine.running) else {
             return;
         };
-        moving.state.observe(&members);
+        moving.observe(&members);
         let address_of = |member: &Member| {
             let id = MemberId(member.id);
-            Some((id, machine_at(moving.state.urls_of(id).first()?)?))
+            Some((id, machine_at(moving.urls_of(id).first()?)?))
         };
         running.peers = members.iter().filter_map(address_of).collect();
     }
@@ -76,9 +60,9 @@ impl Run {
         let mut has_update = false;
         if let Some(moving) = &mut self.host(number).moving {
             for (id, urls) in found {
-                moving.state.set_found(MemberId(id), &urls);
+                moving.set_found(MemberId(id), &urls);
             }
-            has_update = moving.state.is_moving();
+            has_update = moving.is_moving();
         }
         if !has_update || !self.read(number)? {
             return Ok(());
@@ -88,7 +72,7 @@ impl Run {
         match host
             .moving
             .as_mut()
-            .and_then(|moving| moving.state.next_update(&members))
+            .and_then(|moving| moving.next_update(&members))
         {
             Some((id, peer_urls)) => self.update_url(number, id, peer_urls),
             None => Ok(()),
@@ -98,7 +82,7 @@ impl Run {
     /// Returns the URLs at which the member at `number` finds one of its `members`.
     fn find(&self, number: u64, members: &[Member], member: &Member) -> Option<Vec<String>> {
         let host = &self.hosts[&number];
-        let state = &host.moving.as_ref()?.state;
+        let state = host.moving.as_ref()?;
         let own = LineageSummary {
             history: host.member()?.lineage()?.clone(),
             ..host.history_summary(None)?
@@ -136,10 +120,7 @@ impl Run {
     pub(super) fn check_stream(&self, number: u64, to: u64) -> CheckResult {
         let host = &self.hosts[&number];
         let is_across = self.hosts.get(&to).is_some_and(|other| {
-            // A member without state belongs to any cluster that lists its ID at its address.
-            let is_listed = other.has_joined && host.settings.initial.contains(&to);
-            let is_of_cluster = other.machine.cluster_id == host.machine.cluster_id;
-            other.is_copy != host.is_copy && is_of_cluster && !is_listed
+            other.is_copy != host.is_copy && other.machine.cluster_id == host.machine.cluster_id
         });
         if is_across && host.flags.new_peer_urls.is_some() {
             let text = format!("m{number} opens a stream to m{to}");
@@ -152,7 +133,7 @@ impl Run {
     pub(super) fn check_refused_move(&self, number: u64, reason: &str) -> CheckResult {
         let host = &self.hosts[&number];
         let side = self.side_of(host.is_copy);
-        if host.settings.initial == side {
+        if host.settings.initial == side && host.settings.advertises.is_none() {
             let text = format!("m{number} has the right list, and is refused: {reason}");
             return Err(Violation::new("a right flag is not refused", text));
         }

@@ -482,7 +482,12 @@ impl Run {
     /// Names any host that has a log and a database. Returns false if there is none.
     fn choose_survivor(&mut self) -> bool {
         let is_whole = |number: &u64| self.hosts[number].has_log_and_database();
-        let whole = Vec::from_iter(self.numbers().into_iter().filter(is_whole));
+        let mut whole = Vec::from_iter(self.numbers().into_iter().filter(is_whole));
+        // A member without writes that is named beside one with writes says so.
+        let has_writes = |number: &u64| !self.hosts[number].writes_at_path().is_empty();
+        if self.is_scripted && whole.iter().any(has_writes) {
+            whole.retain(has_writes);
+        }
         let survivor = self.random.pick(&whole).filter(|_| self.has_handshakes);
         survivor
             .inspect(|survivor| self.name_survivor(*survivor))

@@ -228,7 +228,7 @@ impl Run {
     pub(super) fn answer(&self, number: u64, urls: Vec<String>, is_caller: bool) -> Answer {
         let to = urls.iter().find_map(|url| machine_at(url));
         let host = to
-            .filter(|to| self.reaches(number, *to))
+            .filter(|to| *to == number || self.reaches(number, *to))
             .and_then(|to| self.hosts.get(&to));
         let asker = &self.hosts[&number];
         let count = asker.machine.limits.thresholds.excerpt_branches;
@@ -237,7 +237,7 @@ impl Run {
             Some((host, Some(member), _)) => {
                 let list = RunningCluster {
                     cluster_id: member.status().cluster_id(),
-                    members: member.status().members().to_vec(),
+                    members: host.served_members().unwrap_or_default(),
                 };
                 (Reply::Members(list), host.history_summary(request.as_ref()))
             }
@@ -390,11 +390,11 @@ impl Run {
         host.machine.member_id = id;
         host.machine.cluster_id = cluster_id;
         host.machine.rejoins = host.flags.rejoins;
-        host.has_joined = matches!(start, Start::Join { .. });
         let remotes = match start {
             Start::Join { members, .. } => members,
             Start::Restart | Start::Found { .. } => Vec::new(),
         };
+        host.members_at_join.clone_from(&remotes);
         let history = has_handshakes.then_some(history);
         let within_ms = decision.leader_within_ms;
         if let Err(why) = host

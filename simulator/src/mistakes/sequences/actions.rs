@@ -70,6 +70,8 @@ pub(super) enum Rehearsal {
     Interrupted,
     /// The list has the original's address for the last member.
     WithOldAddress,
+    /// The same, and the copies still advertise the addresses of their originals.
+    WithOldAdvertisement,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,6 +99,7 @@ pub(super) const ACTIONS: &[Action] = {
         RollBack(IntoEmpty, &[1]), RollBack(IntoEmpty, &[2, 3]), RollBack(Over, &[1]), RollBack(Over, ALL),
         Rehearse(IntoEmpty, Rehearsal::Plain), Rehearse(Over, Rehearsal::Plain),
         Rehearse(IntoEmpty, Rehearsal::Interrupted), Rehearse(IntoEmpty, Rehearsal::WithOldAddress),
+        Rehearse(IntoEmpty, Rehearsal::WithOldAdvertisement),
         Move(M::Plain), Move(M::Interrupted), Move(M::WithoutFlag), Move(M::OneLate), Move(M::OneStays),
         SetFlag, DropFlag, MoveAlone(3), MoveAhead(1), Add(&[4]), Add(&[4, 5]), Remove(3), Replace(1), Replace(2),
         Force(1), Force(3), Survive(&[3]), Survive(&[1, 2, 3]), Restore(&[1, 2]), Restore(ALL),
@@ -164,8 +167,7 @@ impl Sequence {
             }
             Action::FollowDoctor => {
                 // The recommendations assume that the members which cannot be reached are lost.
-                let is_down =
-                    |host: &Host| !host.machine.running.as_ref().is_some_and(|r| r.is_ready);
+                let is_down = |host: &Host| !host.is_ready();
                 let has_gaps =
                     !self.run.isolated.is_empty() || self.run.hosts.values().any(is_down);
                 self.has_chosen |= self.run.follow_doctor()? && has_gaps;
@@ -282,12 +284,13 @@ impl Sequence {
             let host = &self.run.hosts[address];
             host.loss.is_none() && host.has_log_and_database()
         };
-        if rehearsal == Rehearsal::WithOldAddress && !originals.iter().all(has_data) {
+        let has_old_address = !matches!(rehearsal, Rehearsal::Plain | Rehearsal::Interrupted);
+        if has_old_address && !originals.iter().all(has_data) {
             return Ok(());
         }
         let mut list = Vec::from_iter(originals.iter().map(|a| COPY_SITE + number_of(*a)));
         let mut earlier = self.run.take_copies();
-        if rehearsal == Rehearsal::WithOldAddress {
+        if has_old_address {
             list.pop();
             list.extend(originals.last());
         }
@@ -303,12 +306,14 @@ impl Sequence {
             copy_over(&original.copy_directory(), &copy.machine.disk);
             copy.is_copy = true;
             copy.settings.take_flag(&list);
+            copy.settings.advertises =
+                (rehearsal == Rehearsal::WithOldAdvertisement).then_some(original.address);
             self.run.hosts.insert(address, copy);
         }
         let copies = self.run.side_of(true);
         match rehearsal {
             Rehearsal::Interrupted => self.wait_for_update()?,
-            Rehearsal::Plain | Rehearsal::WithOldAddress => self.run.wait(50)?,
+            _ => self.run.wait(50)?,
         }
         for &address in &copies {
             self.run.host(address).end(None, 0);

@@ -259,10 +259,8 @@ impl Sequence {
         let lacks_flag = |number: &u64| {
             let settings = &self.run.hosts[number].settings;
             let has_flag = settings.moves && settings.initial == side;
-            !has_flag
-                && !side
-                    .iter()
-                    .all(|address| self.is_listed_at(*number, *address))
+            let is_right = |address: &u64| self.is_listed_at(*number, *address);
+            !has_flag && !side.iter().all(is_right)
         };
         if side.iter().any(lacks_flag) {
             return self.set_flag();
@@ -278,7 +276,7 @@ impl Sequence {
         for address in side {
             let host = &self.run.hosts[&address];
             let has_data = !host.writes_at_path().is_empty() && host.lost_id.is_none();
-            let is_removed = self.run.listed_id(leader, address).is_none();
+            let is_removed = self.run.listed_id(leader, address) != Some(host.machine.member_id);
             let is_out = self.run.leader_of(address) != Some(leader) && (!has_data || is_removed);
             if !self.is_listed_at(leader, address) {
                 self.update_url(address)?;

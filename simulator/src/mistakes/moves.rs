@@ -1,6 +1,6 @@
 //! Members with `--update-peer-urls`: whom they dial, and which URLs they record.
 use quorate_core::{LineageSummary, MemberChange};
-use quorate_node::healing::moves::Finding;
+use quorate_node::healing::moves::{Finding, Move};
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb::Member;
 
@@ -50,6 +50,13 @@ impl Run {
         let Some(members) = host.sought_members().filter(|_| is_due) else {
             return Ok(());
         };
+        if let Some(urls) = host.moving.as_ref().and_then(Move::disputed_urls) {
+            let answer = self.answer(number, urls, false);
+            if let Some(moving) = &mut self.host(number).moving {
+                moving.prove_address(&answer);
+            }
+            return Ok(());
+        }
         let machine = &host.machine;
         let is_missing = |m: &&Member| {
             m.id != machine.member_id.0 && !machine.links.contains_key(&MemberId(m.id))

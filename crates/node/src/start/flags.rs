@@ -183,13 +183,13 @@ impl Flags {
     /// Returns the state with which the member `own_id` begins, if `--update-peer-urls` is set.
     #[must_use]
     pub fn new_move(&self, own_id: u64) -> Option<Move> {
-        let mut listed = self.new_peer_urls.clone()?;
+        let listed = self.new_peer_urls.clone()?;
         let advertised = self.advertised_urls.clone();
-        // The list may be that of a move before this member's last `member update`.
+        let mut state = Move::new(own_id, self.name.clone(), advertised, listed);
         if self.own_urls_difference.is_some() {
-            listed.insert(self.name.clone(), advertised.clone());
+            state.dispute_address();
         }
-        Some(Move::new(own_id, self.name.clone(), advertised, listed))
+        Some(state)
     }
 
     /// Returns the peer URLs of each other member in the list of `--update-peer-urls`.

@@ -10,6 +10,8 @@
 //! | cannot tell its flag, as etcd, and is not at the URL that it has stored for itself | unless the cluster responds at that URL too |
 //! | any other | no |
 //!
+//! That needs the member's true address. If its two flags disagree about it, it dials nobody until it has reached itself there.
+//!
 //! A member records URLs only if its own stored one is still outdated when it first reaches a quorum. So a late member undoes
 //! nothing. Its own URL comes last, so that its next start continues an interrupted move.
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,6 +34,8 @@ pub struct Move {
     advertised: Vec<String>,
     /// `--initial-cluster`. Its entry for this member leads to the advertised URLs.
     listed: PeerUrlsByName,
+    /// The list as the flag has it, while that contradicts advertised URLs which are not known to lead to this process.
+    disputing_list: Option<PeerUrlsByName>,
     phase: Phase,
     /// URLs at which each other member has been found.
     found: BTreeMap<u64, Vec<String>>,
@@ -71,9 +75,32 @@ impl Move {
             name,
             advertised,
             listed,
+            disputing_list: None,
             phase: Phase::Unlisted,
             found: BTreeMap::new(),
         }
+    }
+
+    /// Takes in that the list has another address for this member. It may be that of a move before the last `member update`.
+    pub fn dispute_address(&mut self) {
+        self.disputing_list = Some(self.listed.clone());
+        self.listed
+            .insert(self.name.clone(), self.advertised.clone());
+    }
+
+    /// Returns the URLs at which this member must reach itself before it looks for the others.
+    #[must_use]
+    pub fn disputed_urls(&self) -> Option<Vec<String>> {
+        self.disputing_list
+            .as_ref()
+            .map(|_| self.advertised.clone())
+    }
+
+    /// Takes in the answer at the [`Self::disputed_urls`]. Returns true if it is this member's own, which it knows by its list.
+    pub fn prove_address(&mut self, answer: &Answer) -> bool {
+        let told = answer.summary.as_ref();
+        let is_own = told.is_some_and(|told| told.new_peer_urls == self.disputing_list);
+        self.disputing_list.take_if(|_| is_own).is_some()
     }
 
     /// Returns true if these peer URLs are this member's, as it advertises them or as its list spells them.

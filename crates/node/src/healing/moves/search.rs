@@ -27,7 +27,7 @@ pub(crate) struct Search {
     pub(crate) sender: quorate_transport::Config,
     /// Members of the cluster that this one joins.
     pub(crate) remotes: Vec<Member>,
-    /// Members that were logged as unaware of this one's address.
+    /// Members about which a warning was logged.
     pub(crate) reported: Mutex<BTreeSet<u64>>,
 }
 
@@ -52,12 +52,31 @@ impl Search {
         if self.state.lock().observe(&members) {
             tracing::info!("dialing the other members at the peer URLs in --initial-cluster");
         }
+        if !self.has_proven_address().await {
+            return;
+        }
         let is_missing = |member: &&Member| {
             let id = MemberId(member.id);
             id != view.member_id() && self.cluster.transport.active_since(id).is_none()
         };
         let missing = members.iter().filter(is_missing);
         join_all(missing.map(|member| self.find(&members, member))).await;
+    }
+
+    async fn has_proven_address(&self) -> bool {
+        let Some(urls) = self.state.lock().disputed_urls() else {
+            return true;
+        };
+        let answer = self.ask(urls).await;
+        let is_proven = self.state.lock().prove_address(&answer);
+        if !is_proven && self.reported.lock().insert(self.cluster.view.member_id().0) {
+            tracing::warn!(
+                "peer-urls" = answer.urls.join(","),
+                "not connecting to any peer, because the advertised peer URLs differ from --initial-cluster and do not lead to this \
+                 member; put its address into both flags"
+            );
+        }
+        is_proven
     }
 
     async fn find(&self, members: &[Member], member: &Member) {

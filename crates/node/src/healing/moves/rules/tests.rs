@@ -110,6 +110,19 @@ fn member_that_was_moved_by_hand_records_nothing() {
 }
 
 #[test]
+fn disputed_address_is_proven_only_by_the_own_list() {
+    let listed = ["x", "y"];
+    let mut state = Move::new(1, "m1".to_owned(), vec!["a".to_owned()], list(&listed));
+    state.dispute_address();
+    for flag in [None, Some(&[][..]), Some(&listed[..])] {
+        assert_eq!(state.disputed_urls().unwrap(), ["a"]);
+        let is_proven = state.prove_address(&answer("a", Vec::new(), flag));
+        assert_eq!(is_proven, flag == Some(&listed));
+    }
+    assert_eq!(state.disputed_urls(), None);
+}
+
+#[test]
 fn name_of_two_members_updates_neither() {
     let mut stored = members(&["a", "b", "c"]);
     stored[2].name = "m2".to_owned();

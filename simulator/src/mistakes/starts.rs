@@ -403,7 +403,7 @@ impl Run {
         {
             return self.fail(number, LastFailure::Fatal, &why);
         }
-        host.state.handle_run();
+        host.state.handle_run(host.identity());
         host.begin_move();
         host.lists_asked_ms.clear();
         host.process = Process::Running;

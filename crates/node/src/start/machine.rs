@@ -57,6 +57,7 @@ impl StartMachine {
     ) -> Result<(Decision, Step), E> {
         if !self.is_current {
             (self.flags, self.facts) = read_for_start(self.planner.last(), &mut read)?;
+            self.planner.handle_facts(&self.facts);
             self.is_current = true;
         }
         // Read the clock only now, because `read` may have waited a long time for another process.
@@ -476,9 +477,9 @@ impl StartMachine {
         Ok((opened, lineage))
     }
 
-    /// Ends the start. The next one begins when the member has ended.
-    pub fn handle_run(&mut self) {
-        self.planner.run();
+    /// Ends the start of the member with this `identity`. The next one begins when the member has ended.
+    pub fn handle_run(&mut self, identity: Identity) {
+        self.planner.run(identity);
         *self = Self {
             planner: std::mem::take(&mut self.planner),
             ..Self::default()

@@ -3,6 +3,7 @@ use std::collections::BTreeSet;
 
 use quorate_core::{Custody, LineageSummary};
 use quorate_proto::{ClusterId, MemberId};
+use quorate_wal::Identity;
 
 use super::applicant::Applicant;
 use super::survey::Survey;
@@ -11,7 +12,7 @@ use super::{
     Repair, Shadowing, Situation, decide, founding, refusal,
 };
 use crate::data_dir::bootstrap::Start;
-use crate::data_dir::{Content, Facts, Fault, Forced, Note};
+use crate::data_dir::{Content, DataCopy, Facts, Fault, Forced, Note};
 use crate::healing::moves::is_same;
 use crate::healing::rejoin::Request;
 use crate::start::Voter;
@@ -88,7 +89,8 @@ pub enum VoterReply {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Planner {
     last: LastFailure,
-    has_run: bool,
+    /// The IDs under which a member has last run in this process.
+    identity: Option<Identity>,
     is_forcing: bool,
     /// True if the archive has data, once that is known.
     has_archive: Option<bool>,
@@ -139,7 +141,7 @@ impl Planner {
 
     /// Returns true if a member has run in this process.
     pub(super) fn has_run(&self) -> bool {
-        self.has_run
+        self.identity.is_some()
     }
 
     /// Records a failure, and begins a new attempt. After a run, `peers` has the peer URLs of each member, which later
@@ -186,6 +188,14 @@ impl Planner {
         self.attempt = Attempt::default();
     }
 
+    /// Takes in the files at the member's path. If it has left its own, and these have its IDs, it restarts on them.
+    pub(super) fn handle_facts(&mut self, facts: &Facts) {
+        let identity = facts.copy.as_ref().map(DataCopy::identity);
+        if self.last == LastFailure::LostFiles && identity == self.identity {
+            self.begin_again();
+        }
+    }
+
     /// Returns the new content of `forced.json` for a directory that has been opened: the `--survivor` values that are
     /// used up, and whether `--force-new-cluster` must be ignored. `is_new` is true if the directory has got a new WAL.
     pub(super) fn forced(flags: &Flags, facts: &Facts, is_new: bool) -> Forced {
@@ -203,9 +213,9 @@ impl Planner {
     }
 
     /// Takes in that the directory is open, and the member runs.
-    pub(super) fn run(&mut self) {
+    pub(super) fn run(&mut self, identity: Identity) {
         *self = Self {
-            has_run: true,
+            identity: Some(identity),
             is_sent: self.is_sent,
             ..Self::default()
         };
@@ -259,7 +269,7 @@ impl Planner {
 
     /// Returns true if the member knows that it has run before, and cannot go on as that member.
     fn has_lost_id(&self, facts: &Facts) -> bool {
-        self.last.needs_id_with(facts.content) || facts.loss.is_some() || facts.note.is_some()
+        self.last.needs_id() || facts.loss.is_some() || facts.note.is_some()
     }
 
     /// Returns true if the member has no data, and has never had any as far as it knows.
@@ -412,7 +422,7 @@ impl Planner {
                 UNVERIFIED_REMOVAL.to_owned()
             }
             Plan::Restart if survey.is_removed() => UNLISTED.to_owned(),
-            Plan::Restart if flags.is_survivor() && !is_named && !self.has_run => {
+            Plan::Restart if flags.is_survivor() && !is_named && !self.has_run() => {
                 USED_SURVIVOR.to_owned()
             }
             _ => String::new(),
@@ -459,7 +469,7 @@ impl Planner {
 
     /// Returns true if `--survivor` names this member, and may still make it go on alone.
     fn is_named(&self, flags: &Flags, facts: &Facts) -> bool {
-        let is_unused = Self::has_new_survivor(flags, facts) && !self.has_run;
+        let is_unused = Self::has_new_survivor(flags, facts) && !self.has_run();
         flags.is_survivor() && (is_unused || self.last == LastFailure::NoLeader)
     }
 
@@ -468,7 +478,7 @@ impl Planner {
     /// long enough (`waited_ms`).
     fn force(&self, survey: Survey<'_>, waited_ms: u64) -> Force {
         let Survey { flags, facts, .. } = survey;
-        if flags.forces && !self.has_run && !facts.forced.has_joined_with_flag {
+        if flags.forces && !self.has_run() && !facts.forced.has_joined_with_flag {
             return Force::Flag;
         }
         if flags.survivor.is_none() {

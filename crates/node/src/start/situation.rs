@@ -326,12 +326,10 @@ impl LastFailure {
 
     /// Returns true if the member cannot go on under its id, unless a repair comes.
     pub(super) fn needs_id(self) -> bool {
-        matches!(self, Self::LostLog | Self::Unopenable | Self::Removed)
-    }
-
-    /// Returns true if the member cannot go on under its id with files of this kind.
-    pub(super) fn needs_id_with(self, content: Content) -> bool {
-        self.needs_id() || (self == Self::LostFiles && content == Content::Empty)
+        matches!(
+            self,
+            Self::LostLog | Self::LostFiles | Self::Unopenable | Self::Removed
+        )
     }
 
     /// Returns true if a new database would mend it.
@@ -359,7 +357,7 @@ impl Situation {
 
     /// Returns true if the member cannot go on under its id.
     pub(super) fn needs_id(&self) -> bool {
-        self.is_lost || self.last.needs_id_with(self.content)
+        self.is_lost || self.last.needs_id()
     }
 
     /// Returns true if the member asks the cluster for its place.

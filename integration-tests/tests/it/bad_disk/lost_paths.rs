@@ -229,6 +229,23 @@ fn member_with_rejoin_heals_itself_once_the_cluster_has_its_data() {
 }
 
 #[test]
+fn member_with_rejoin_does_not_serve_the_foreign_directory_at_its_path() {
+    let mut site = Site::new();
+    let alone = format!("--initial-cluster=m0={}", site.peer_url(0));
+    site.serve(&[0], &[&alone, "--initial-cluster-token=other"]);
+    site.put(0, "foreign");
+    site.kill(&[0]);
+    site.take_volumes(&[0], "foreign");
+    site.serve(&ALL, &["--rejoin"]);
+    site.put(0, "own");
+    site.take_volumes(&[0], "moved");
+    fs::rename(site.shelf("foreign0"), site.data_dir(0)).unwrap();
+    site.wait_logged(0, "matches neither the flags nor the files");
+    let read = site.ctl(0, "--command-timeout=1s get foreign --consistency=s");
+    assert!(!read.contains("value-of-foreign"), "{read}");
+}
+
+#[test]
 fn intact_member_becomes_the_survivor_beside_members_without_files() {
     let mut site = Site::with_data(&[]);
     site.put(2, "before");

@@ -274,7 +274,7 @@ impl Round<'_> {
         }
         let shadow = machine.facts().shadow.record.clone();
         let moving = machine.flags().new_move(opened.member_id.0);
-        machine.handle_run();
+        machine.handle_run(opened.wal.identity());
         self.starter.last_disk = Some(self.disk.clone());
         self.starter.cause = None;
         self.starter.logged.clear();

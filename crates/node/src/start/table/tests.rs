@@ -54,7 +54,7 @@ fn check_safety(s: &Situation, plan: Plan) {
         Plan::Rejoin(OldFiles::Kept) => s.has_room || s.is_empty(),
         Plan::NoteLoss => s.history_match != HistoryMatch::Unknown,
         Plan::Force => s.has_data() && matches!(s.force, Force::Flag | Force::Due),
-        Plan::Restart => !s.is_lost && !s.is_empty(),
+        Plan::Restart => !s.is_lost && !s.is_empty() && s.last != LastFailure::LostFiles,
         Plan::Bootstrap => {
             s.is_empty()
                 && s.absence == Absence::Unexplained

@@ -240,7 +240,7 @@ fn only_a_member_without_writes_gives_way_at_once() {
 }
 
 #[test]
-fn member_with_a_leader_believes_no_stranger_that_has_removed_it() {
+fn member_believes_no_stranger_that_has_removed_it() {
     let text =
         r#"{"branches":[{"id":1,"first":1,"last":1},{"id":9,"first":2,"last":2}],"index":2}"#;
     let forced: Lineage = serde_json::from_str(text).unwrap();
@@ -254,7 +254,7 @@ fn member_with_a_leader_believes_no_stranger_that_has_removed_it() {
         (true, Some(forced), true, true),
         (true, None, false, true),
         (false, Some(history(2, false)), false, false),
-        (false, Some(history(2, false)), true, true),
+        (false, Some(history(2, false)), true, false),
         (false, Some(own.clone()), false, true),
     ] {
         let mut member = stranger(own.clone());

@@ -4,11 +4,10 @@
 //! *stranger* has another lineage, and no branch in common with this one. A forced member is no stranger, and stops its former peers
 //! as it does in etcd.
 //!
-//! | this member | believes a peer that |
+//! | the peer | is believed |
 //! |---|---|
-//! | has a leader | has one too, and is no stranger |
-//! | has none | has one, or is no stranger, or does not respond |
-//! | either | sends no lineage summary |
+//! | is a stranger | never. It is a peer with another lineage like any other |
+//! | is none | if this member has no leader, or the peer has one or sends no lineage summary |
 use quorate_proto::MemberId;
 
 use super::{Introduction, Member};
@@ -35,17 +34,19 @@ impl Member {
 impl Member {
     /// Judges the rejection by the peer `id`, which has responded with `introduction`.
     pub(super) fn judge_rejection(&mut self, id: u64, introduction: &Introduction) {
-        let has_leader = self.has_live_leader();
-        let is_believed = match introduction {
-            Introduction::Untold => true,
-            Introduction::Failed => !has_leader,
+        let may_have_leader = match introduction {
             Introduction::Told(summary) if self.is_stranger(summary) => {
-                self.note_foreign_peer(id, summary);
-                summary.has_leader && !has_leader
+                // The summary of the expected member has been handled already.
+                if summary.member_id != id {
+                    self.note_foreign_peer(id, summary);
+                }
+                return;
             }
-            Introduction::Told(summary) => summary.has_leader || !has_leader,
+            Introduction::Told(summary) => summary.has_leader,
+            Introduction::Untold => true,
+            Introduction::Failed => false,
         };
-        self.pending_removals.is_rejected |= is_believed;
+        self.pending_removals.is_rejected |= may_have_leader || !self.has_live_leader();
     }
 
     fn is_stranger(&self, summary: &LineageSummary) -> bool {

@@ -63,8 +63,7 @@ impl std::fmt::Display for CallError {
 
 impl Error for CallError {}
 
-/// Message with which a member of Quorate 0.1.2 that lags behind its cluster refuses a call, so that the client tries
-/// another member.
+/// Message with which a member refuses a call, so that the client tries another one. It has no files, or lags and runs release 0.1.2.
 const BEHIND: &str = "there is no connection available";
 
 /// Message with which a learner refuses a call.

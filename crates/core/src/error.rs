@@ -106,6 +106,10 @@ pub enum Error {
     #[doc(hidden)]
     #[error("this member's files were deleted, moved or hidden by a mount")]
     Suspended,
+    /// The same, and the other members serve with all its data.
+    #[doc(hidden)]
+    #[error("this member has no files; use another one")]
+    Superseded,
 }
 
 impl Error {

@@ -331,7 +331,7 @@ impl Status {
         Status::fixed(Code::FailedPrecondition, "etcdserver: not capable");
     /// `etcdserver: server stopped`
     pub const STOPPED: Status = Status::fixed(Code::Unavailable, "etcdserver: server stopped");
-    /// Refusal of a lagging member of release 0.1.2. The request was not applied.
+    /// Refusal after which etcd's client repeats even a write at its next endpoint. The request was not applied.
     #[doc(hidden)]
     pub const BEHIND: Status = Status::fixed(Code::Unavailable, "there is no connection available");
     /// Refusal of a write by a shadow. No client repeats a call with this code.

@@ -8,7 +8,7 @@
 //! | a linearizable read, a lease renewal or a login | is served if the member is the only voter, and otherwise refused |
 //! | a Raft message | is dropped, so the member neither votes nor acknowledges |
 //! | a tick | ends the requests that wait too long, flushes, and exchanges lineage summaries that report no leader and no vote |
-//! | the summaries show that the cluster has all its data | is reported. With `--rejoin`, the member then leaves its files |
+//! | the summaries show that the cluster has all its data | is reported, and refusals send clients to other members. With `--rejoin`, the member then leaves its files |
 //!
 //! Nothing else ends it: the driver postpones any other exit until the files are back.
 use std::collections::BTreeMap;
@@ -95,7 +95,11 @@ impl Member {
         };
         let is_refused = changes_state || !self.is_sole_voter();
         if is_refused {
-            self.reply(token, SubmitResult::Failed(Error::Suspended));
+            let error = match self.shared_status.is_data_kept() {
+                true => Error::Superseded,
+                false => Error::Suspended,
+            };
+            self.reply(token, SubmitResult::Failed(error));
         }
         is_refused
     }

@@ -41,6 +41,7 @@ impl From<quorate_core::Error> for Status {
                 Code::Unavailable,
                 format!("etcdserver: {}", Error::Suspended),
             ),
+            Error::Superseded => Self::BEHIND,
             // Errors without an entry in the table are sent with their own text, as in etcd.
             other => Self::new(Code::Unknown, other.to_string()),
         }

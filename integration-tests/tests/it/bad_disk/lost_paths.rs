@@ -173,6 +173,12 @@ fn member_of_a_cluster_waits_for_its_files_and_counts_as_down() {
     assert!(site.server(0).poll().unwrap().is_none());
     assert!(!site.data_dir(0).exists());
     site.put(1, "without");
+    // The clients of etcd repeat a write at their next endpoint after this text.
+    let refused = runtime().unwrap().block_on(async {
+        let client = Client::connect(&site.endpoint(0)).await.unwrap();
+        put(&client, 0, 8).await.unwrap_err()
+    });
+    assert_eq!(refused.message(), "there is no connection available");
     // The two that would remain have no quorum.
     let members = site.ctl_ok(1, "member list");
     let second = members.lines().find(|line| line.contains(", m2,")).unwrap();

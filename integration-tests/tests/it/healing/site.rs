@@ -40,6 +40,10 @@ impl Site {
         site
     }
 
+    pub(crate) fn endpoint(&self, n: usize) -> String {
+        self.setups[n].endpoint()
+    }
+
     pub(crate) fn peer_url(&self, n: usize) -> String {
         self.setups[n].peer_url()
     }

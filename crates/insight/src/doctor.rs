@@ -21,7 +21,7 @@ mod status;
 mod verdict;
 
 pub use self::examined::Examined;
-pub use self::recommendation::{Recommendation, Remedy, recommend};
+pub use self::recommendation::{RESCUE_FILE, Recommendation, Remedy, recommend};
 pub use self::shadow::{SHADOW_LACKS_PASSWORDS, SHADOW_PROVES};
 pub use self::verdict::{Severity, Verdict};
 

@@ -12,6 +12,9 @@
 use super::{Examined, Report};
 use crate::status_error::StatusError;
 
+/// File into which the recommended command saves a snapshot.
+pub const RESCUE_FILE: &str = "rescue.db";
+
 /// The step that loses the fewest writes, unless the missing files or members come back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Remedy {
@@ -125,7 +128,7 @@ impl Report {
         finding.critical();
         if recommendation.remedy != Remedy::Replace {
             finding.run(&format!(
-                "snapshot save rescue.db --endpoints {}",
+                "snapshot save {RESCUE_FILE} --endpoints {}",
                 member.endpoint
             ));
         }
@@ -138,7 +141,7 @@ impl Report {
             let remedy = "save this member too before you stop it, because it may have writes that the others lack";
             let finding = self.add("files", Some(outsider), problem, remedy);
             finding.critical().run(&format!(
-                "snapshot save rescue-{:x}.db --endpoints {}",
+                "snapshot save {:x}-{RESCUE_FILE} --endpoints {}",
                 outsider.member.id, outsider.endpoint
             ));
         }
@@ -297,8 +300,8 @@ mod tests {
             commands,
             [
                 "quoratectl snapshot save rescue.db --endpoints url3",
-                "quoratectl snapshot save rescue-1.db --endpoints url1",
-                "quoratectl snapshot save rescue-2.db --endpoints url2",
+                "quoratectl snapshot save 1-rescue.db --endpoints url1",
+                "quoratectl snapshot save 2-rescue.db --endpoints url2",
             ]
         );
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_integration_tests::http1::http_get;
 use quorate_integration_tests::polling::{wait_for, wait_until};
-use quorate_integration_tests::{Client, Server, ServerSetup, ctl, runtime};
+use quorate_integration_tests::{Client, Ctl, Server, ServerSetup, ctl, runtime};
 use rustix::process::Signal;
 
 use super::damage::{fails, ok};
@@ -82,6 +82,20 @@ fn single_member_with_deleted_files_refuses_writes_and_keeps_the_only_copy() {
         assert_eq!(rescue(&setup, ""), "v\n");
         assert!(server.poll().unwrap().is_none());
     }
+}
+
+#[test]
+fn advice_does_not_overwrite_an_earlier_rescue() {
+    let (setup, server) = start_member(&[]);
+    wait_until("the deletion", || {
+        fs::remove_dir_all(setup.data_dir()).is_ok()
+    });
+    expect_suspended(&setup, &server);
+    let dir = tempfile::tempdir().unwrap();
+    fs::File::create(dir.path().join("rescue.db")).unwrap();
+    let mut doctor = Ctl::at(&setup.endpoint());
+    doctor.line("doctor").command().current_dir(dir.path());
+    assert_has(&doctor.run().stdout, &["snapshot save 2-rescue.db"]);
 }
 
 #[test]

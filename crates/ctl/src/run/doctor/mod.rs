@@ -5,8 +5,9 @@ mod responses;
 mod survey;
 
 use std::fmt::Write as _;
+use std::path::Path;
 
-use quorate_insight::doctor::{Finding, Report, Severity};
+use quorate_insight::doctor::{Finding, RESCUE_FILE, Report, Severity};
 
 use super::Invocation;
 use crate::failure::{Failure, Outcome, exit_status};
@@ -31,6 +32,7 @@ pub(super) async fn doctor(mut invocation: Invocation) -> Outcome {
             .remedy
             .replace("quoratectl ", &format!("quoratectl{connection} "));
         if let Some(command) = &mut finding.command {
+            *command = command.replace(RESCUE_FILE, &unused_rescue_file());
             // A command that is meant for a particular member keeps its own endpoints.
             if command.contains(" --endpoints ") {
                 *command += &flags_for_any_endpoint(flags);
@@ -48,6 +50,17 @@ pub(super) async fn doctor(mut invocation: Invocation) -> Outcome {
         return Err(Failure::silent(exit_status::ERROR));
     }
     Ok(())
+}
+
+/// Returns a name for a snapshot that replaces no file. An earlier one may be the only copy of its data.
+fn unused_rescue_file() -> String {
+    let mut name = RESCUE_FILE.to_owned();
+    let mut number = 1;
+    while Path::new(&name).exists() {
+        number += 1;
+        name = format!("{number}-{RESCUE_FILE}");
+    }
+    name
 }
 
 /// Returns the URL from `ETCD_LISTEN_METRICS_URLS` if the only endpoint is the member that this environment configures,

@@ -107,10 +107,11 @@ impl Report {
             .iter()
             .filter_map(|examined| examined.status.as_ref().ok());
         let committed = statuses.map(|status| status.raft_index).max().unwrap_or(0);
-        // These two checks come first: the checks of each member use the foreign peers and the quorum state that they
-        // record.
+        // The advice about lost files comes first, because a member that is stopped on another one may lose its data.
+        let has_recommended = report.check_files(members);
+        // The checks of each member use the foreign peers and the quorum state that these two record.
         report.check_foreign_peers(members);
-        report.check_service(members, now_s);
+        report.check_service(members, now_s, has_recommended);
         report.check_recovery(members);
         for examined in members {
             let is_healthy = report.check_status(examined, committed)
@@ -145,6 +146,9 @@ impl Report {
         report.check_settings(members);
         report.check_limits(members);
         report.check_backup(members, now_s);
+        if has_recommended {
+            report.defer_to_recommendation();
+        }
         report
     }
 

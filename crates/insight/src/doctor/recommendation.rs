@@ -148,6 +148,14 @@ impl Report {
         true
     }
 
+    /// Replaces the advice to stop a member with another lineage. That one may have lost its files.
+    pub(super) fn defer_to_recommendation(&mut self) {
+        for finding in self.findings.iter_mut().filter(|f| f.check == "foreign") {
+            "stop no member before you have followed the first advice"
+                .clone_into(&mut finding.remedy);
+        }
+    }
+
     /// Reports a recovery with `--survivor` that has not ended yet.
     pub(super) fn check_recovery(&mut self, members: &[Examined]) {
         for examined in members {
@@ -303,6 +311,19 @@ mod tests {
                 "quoratectl snapshot save 1-rescue.db --endpoints url1",
                 "quoratectl snapshot save 2-rescue.db --endpoints url2",
             ]
+        );
+    }
+
+    #[test]
+    fn member_without_files_is_saved_before_a_foreign_peer_is_stopped() {
+        let mut members = examine("s9 L3 L3");
+        let ignored = r#"quorate_ignored_peer_up{id="1",url="url1"} 1"#;
+        members[1].metrics = Some(crate::Metrics::parse(ignored));
+        let findings = Report::of(&members, NOW_S).findings;
+        assert!(findings[0].remedy.contains("do not stop"), "{findings:?}");
+        assert!(
+            findings[1].remedy.contains("stop no member"),
+            "{findings:?}"
         );
     }
 

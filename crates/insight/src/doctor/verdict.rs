@@ -61,11 +61,14 @@ impl Report {
         }
     }
 
-    /// Sets `has_quorum`, and adds the critical findings, the most severe first: lost files, no quorum, alarms, and
-    /// single members without a leader.
-    pub(super) fn check_service(&mut self, members: &[Examined], now_s: f64) {
-        // The finding about lost files has the one recommendation. A member that followed another one could lose its data.
-        let has_recommended = self.check_files(members);
+    /// Sets `has_quorum`, and adds the critical findings, the most severe first: no quorum, alarms, and single members without a
+    /// leader. If the report `has_recommended` a step already, it gets no second one.
+    pub(super) fn check_service(
+        &mut self,
+        members: &[Examined],
+        now_s: f64,
+        has_recommended: bool,
+    ) {
         let recovery = recommend(members).filter(|_| !has_recommended);
         let last_resort = recovery.map_or_else(String::new, |recovery| {
             format!(

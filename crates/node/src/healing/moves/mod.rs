@@ -52,8 +52,8 @@ pub(crate) async fn record(cluster: ClusterClient, state: Arc<Mutex<Move>>) {
             match is_recorded {
                 true => tracing::warn!(
                     ?members,
-                    "recorded the new peer URLs, but some members are not in --initial-cluster at their stored URLs, and do not \
-                     respond there; update or remove them before you remove --update-peer-urls"
+                    "some members are not in --initial-cluster at their stored URLs, and do not respond there; update or remove \
+                     them before you remove --update-peer-urls"
                 ),
                 false => tracing::warn!(?members, "the new peer URLs are not recorded yet"),
             }

@@ -88,7 +88,11 @@ pub(crate) fn run(config: Config, program: &mut Program<'_>) -> Result<ExitReaso
     match stop {
         Stop::Start(error) => Err(error.into()),
         Stop::Exit(ExitReason::Removed) => {
-            tracing::warn!("data-dir" = %ports.config.data_dir.display(), "data-dir used by this member must be removed");
+            tracing::warn!(
+                "data-dir" = %ports.config.data_dir.display(),
+                advice = "move it aside instead of deleting it",
+                "data-dir used by this member must be removed"
+            );
             Ok(ExitReason::Removed)
         }
         Stop::Exit(reason) => Ok(reason),

@@ -10,8 +10,8 @@ use crate::format::envelope;
 use crate::format::segment::{CONTENT_BYTES_MAX, Segment};
 use crate::read::search::Edge;
 use crate::{
-    BaseName, Error, Fault, Keys, Name, Note, SegmentName, Store, StoreError, Timeline, TimelineId,
-    Upload,
+    BaseName, Error, Fault, Keys, Name, Note, Run, SegmentName, Store, StoreError, Timeline,
+    TimelineId, Upload,
 };
 
 /// Largest number of segments that are downloaded together.
@@ -26,6 +26,25 @@ const READ_BYTES: u64 = 16 << 20;
 pub struct Archive {
     store: Arc<dyn Store>,
     keys: Option<Arc<Keys>>,
+    sizes: ListingSizes,
+}
+
+/// The sizes that bound the memory of a listing.
+#[derive(Clone, Copy, Debug)]
+pub struct ListingSizes {
+    /// Largest number of names in a page. A directory is read once for each page.
+    pub page_names: usize,
+    /// Largest number of segments in a [`Run`].
+    pub run_segments: usize,
+}
+
+impl Default for ListingSizes {
+    fn default() -> Self {
+        Self {
+            page_names: 100_000,
+            run_segments: 10_000,
+        }
+    }
 }
 
 /// Metadata of an object, and the reader of its content.
@@ -55,7 +74,18 @@ impl Archive {
         Self {
             store,
             keys: keys.map(Arc::new),
+            sizes: ListingSizes::default(),
         }
+    }
+
+    /// Returns the handle with other sizes.
+    #[must_use]
+    pub fn with_sizes(self, sizes: ListingSizes) -> Self {
+        Self { sizes, ..self }
+    }
+
+    pub(crate) fn sizes(&self) -> ListingSizes {
+        self.sizes
     }
 
     /// Returns the timelines of all clusters, in order.
@@ -76,10 +106,10 @@ impl Archive {
     /// # Errors
     /// [`Error::Store`].
     pub fn delete_timeline(&self, timeline: Timeline) -> Result<usize, Error> {
-        let mut names = self.list(timeline, "log", "")?;
-        names.extend(self.list(timeline, "bases", "")?);
+        let segments = self.delete_segments(timeline, u64::MAX)?;
+        let names = self.list(timeline, "bases", "")?;
         self.delete(timeline, names.iter().map(|(name, _)| *name))?;
-        Ok(names.len())
+        Ok(segments + names.len())
     }
 
     /// Returns the ids of its keys, in the order of the key file.
@@ -136,6 +166,57 @@ impl Archive {
         let dir = format!("{}/{dir}", timeline.dir());
         self.store.list(&dir, after, &mut visit)?;
         Ok(names)
+    }
+
+    /// Lists the segments of a timeline that begin after the entry at `index`, in order. The caller expects to read so many.
+    pub(crate) fn segments(
+        &self,
+        timeline: Timeline,
+        index: u64,
+        expected: usize,
+    ) -> impl Iterator<Item = Result<Run, Error>> {
+        let dir = format!("{}/log", timeline.dir());
+        // Segment names begin with their first index.
+        let mut after = Some(format!("{:016x}", index.saturating_add(1)));
+        let mut count = expected.min(self.sizes.page_names);
+        let mut objects = Vec::<(String, u64)>::new().into_iter();
+        std::iter::from_fn(move || {
+            loop {
+                for (text, size_bytes) in objects.by_ref() {
+                    if let Some(Name::Segment(name)) = Name::parse(&text) {
+                        return Some(Ok(Run::of(name, size_bytes)));
+                    }
+                }
+                let page = match self.store.page(&dir, &after.take()?, count) {
+                    Ok(page) => page,
+                    Err(error) => return Some(Err(error.into())),
+                };
+                objects = page.objects.into_iter();
+                after = page.next_after;
+                count = count.saturating_mul(2).min(self.sizes.page_names);
+            }
+        })
+    }
+
+    /// Deletes the segments of a timeline that end at or before `index`, a run's worth at a time. Returns their number.
+    pub(crate) fn delete_segments(&self, timeline: Timeline, index: u64) -> Result<usize, Error> {
+        let mut count = 0;
+        let mut batch = Vec::new();
+        for listed in self.segments(timeline, 0, usize::MAX) {
+            let name = listed?.span;
+            if name.from.index >= index {
+                break;
+            }
+            if name.end.position.index <= index {
+                batch.push(Name::Segment(name));
+                count += 1;
+            }
+            if batch.len() >= self.sizes.run_segments {
+                self.delete(timeline, batch.drain(..))?;
+            }
+        }
+        self.delete(timeline, batch.into_iter())?;
+        Ok(count)
     }
 
     /// Deletes objects of a timeline. Sends no request if there are no `names`.
@@ -268,7 +349,7 @@ impl Archive {
         let paths = Vec::from_iter(segments.iter().map(Edge::path));
         let objects = self.store.read_all(&paths).into_iter().zip(paths);
         objects.zip(segments).map(|((bytes, path), edge)| {
-            let segment = self.decode_segment(bytes, &path, &edge.name);
+            let segment = self.decode_segment(bytes, &path, &edge.run.span);
             segment.map_err(|error| Error::of_read(&path, error))
         })
     }
@@ -279,8 +360,9 @@ impl Archive {
         timeline: Timeline,
         name: SegmentName,
     ) -> Result<Segment, Error> {
-        // `read_segments` does not use the size of an `Edge`, so 0 is passed.
-        let segments = [Edge::new(timeline, name, 0)];
+        // `read_segments` does not use the size, so 0 is passed.
+        let run = Run::of(name, 0);
+        let segments = [Edge { timeline, run }];
         let read = self.read_segments(&segments).next();
         read.expect("one result for each name")
     }
@@ -335,7 +417,7 @@ pub(crate) fn first_segments<'a>(segments: impl Iterator<Item = &'a Edge>) -> Ve
     let mut bytes = 0_u64;
     for edge in segments {
         chosen.push(*edge);
-        bytes = bytes.saturating_add(edge.size_bytes);
+        bytes = bytes.saturating_add(edge.run.size_bytes);
         if bytes >= READ_BYTES {
             break;
         }

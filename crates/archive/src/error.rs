@@ -3,7 +3,7 @@ use std::io;
 
 use quorate_core::{ApplyError, ImageError};
 
-use crate::{SourceError, StoreError, TimelineId};
+use crate::{Name, SourceError, StoreError, Timeline, TimelineId};
 
 /// Reason why the archive cannot be written or read.
 #[derive(Debug, thiserror::Error)]
@@ -27,7 +27,7 @@ pub enum Error {
     )]
     MissingEntries {
         /// Timeline that lacks them.
-        timeline: crate::Timeline,
+        timeline: Timeline,
         /// Index of the first one.
         first: u64,
         /// Index of the last one.
@@ -131,6 +131,15 @@ impl Error {
     /// Returns true if the error concerns the object with this name in the store.
     pub(crate) fn is_about(&self, path: &str) -> bool {
         matches!(self, Self::Object { name, .. } | Self::Replay { name, .. } if name == path)
+    }
+
+    /// Returns the object of a timeline that the error is about.
+    pub(crate) fn object_in(&self, timeline: Timeline) -> Option<Name> {
+        let (Self::Object { name: path, .. } | Self::Replay { name: path, .. }) = self else {
+            return None;
+        };
+        let name = Name::parse(path.rsplit('/').next()?)?;
+        (timeline.path(name) == *path).then_some(name)
     }
 
     /// Converts an error of reading the object `name`. The `io::Error` may wrap a [`StoreError`] or a [`Fault`].

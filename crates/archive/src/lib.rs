@@ -20,19 +20,21 @@ mod format;
 #[doc(hidden)]
 pub mod fuzz;
 mod memory_store;
+mod page;
 mod read;
 mod store;
 mod write;
 
-pub use archive::Archive;
+pub use archive::{Archive, ListingSizes};
 pub use error::{Error, Fault};
 pub use format::{
     BaseName, Checkpoint, Descent, KeyFileError, Keys, Name, Note, Position, Rehearsed,
     SegmentName, Timeline, TimelineId,
 };
 pub use memory_store::MemoryStore;
+pub use page::{Page, PageBuilder};
 pub use read::{
-    Catalog, Chain, Plan, Rehearsal, Replay, ReplayOptions, Scope, Selector, Stage, Standing,
+    Catalog, Chain, Plan, Rehearsal, Replay, ReplayOptions, Run, Scope, Selector, Stage, Standing,
     Target, TimelineCatalog, TimelineRelations, Verified, last_rehearsal, note_rehearsal,
     selectors, verify,
 };

@@ -3,6 +3,8 @@ use std::io::{Read, Write};
 
 use bytes::Bytes;
 
+use crate::{Page, PageBuilder};
+
 /// A place that holds objects under names with `/` between their parts. An object appears whole or not at all.
 ///
 /// A call that has failed may still take effect, also later.
@@ -39,6 +41,18 @@ pub trait Store: Send + Sync {
         after: &str,
         visit: &mut dyn FnMut(&str, u64),
     ) -> Result<(), StoreError>;
+
+    /// Returns the first `count` objects of [`Store::list`], in order. It may leave out those that are deleted meanwhile.
+    ///
+    /// # Errors
+    /// The same as for [`Store::list`].
+    fn page(&self, dir: &str, after: &str, count: usize) -> Result<Page, StoreError> {
+        let mut page = PageBuilder::new(count);
+        self.list(dir, after, &mut |name, size_bytes| {
+            page.add(name, size_bytes)
+        })?;
+        Ok(page.finish())
+    }
 
     /// Returns the names of the directories in `dir`, which is empty for the top.
     ///

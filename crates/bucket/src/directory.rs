@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_archive::{Store, StoreError, Upload};
+use quorate_archive::{Page, PageBuilder, Store, StoreError, Upload};
 use quorate_disk::{Disk as _, RealDisk, check_spare_space};
 use tempfile::NamedTempFile;
 
@@ -41,31 +41,46 @@ impl Directory {
         Self { root, usage }
     }
 
-    /// Calls `visit` with name and metadata of the entries of a directory that sort after `after`. A missing directory
-    /// is empty. The root is checked before and after, so that an unmounted share is an error and not an empty listing.
-    fn visit(
+    /// Calls `visit` with the names in a directory that sort after `after`. A missing directory is empty. The root is checked before
+    /// and after, so that an unmounted share is an error and not an empty listing.
+    fn visit_names(
         &self,
         dir: &str,
         after: &str,
-        visit: &mut dyn FnMut(&str, &fs::Metadata),
+        visit: &mut dyn FnMut(&str) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         self.usage.count_request(0);
         self.root.check()?;
         let dir = self.root.join(dir);
         let entries = ignore_missing(fs::read_dir(&dir)).map_err(failed("list", &dir))?;
         for entry in entries.into_iter().flatten() {
-            let entry = entry.map_err(failed("list", &dir))?;
-            let file_name = entry.file_name();
-            let Some(name) = file_name.to_str().filter(|name| *name > after) else {
-                continue;
-            };
-            // The entry may have been deleted since the directory was read.
-            let metadata = ignore_missing(fs::metadata(entry.path()));
-            if let Some(metadata) = metadata.map_err(failed("list", &dir))? {
-                visit(name, &metadata);
+            let file_name = entry.map_err(failed("list", &dir))?.file_name();
+            if let Some(name) = file_name.to_str().filter(|name| *name > after) {
+                visit(name)?;
             }
         }
         self.root.check()
+    }
+
+    /// Works like [`Self::visit_names`], and passes the metadata too.
+    fn visit(
+        &self,
+        dir: &str,
+        after: &str,
+        visit: &mut dyn FnMut(&str, &fs::Metadata),
+    ) -> Result<(), StoreError> {
+        self.visit_names(dir, after, &mut |name| {
+            if let Some(metadata) = self.metadata(dir, name)? {
+                visit(name, &metadata);
+            }
+            Ok(())
+        })
+    }
+
+    /// Returns the metadata of a listed entry, unless that has been deleted since.
+    fn metadata(&self, dir: &str, name: &str) -> Result<Option<fs::Metadata>, StoreError> {
+        let dir = self.root.join(dir);
+        ignore_missing(fs::metadata(dir.join(name))).map_err(failed("list", &dir))
     }
 }
 
@@ -104,6 +119,22 @@ impl Store for Directory {
         visit: &mut dyn FnMut(&str, u64),
     ) -> Result<(), StoreError> {
         self.visit(dir, after, &mut |name, file| visit(name, file.len()))
+    }
+
+    /// Reads all names, because a directory has no order, but only the sizes of those in the page.
+    fn page(&self, dir: &str, after: &str, count: usize) -> Result<Page, StoreError> {
+        let mut builder = PageBuilder::new(count);
+        self.visit_names(dir, after, &mut |name| {
+            builder.add(name, 0);
+            Ok(())
+        })?;
+        let mut page = builder.finish();
+        for (name, _) in std::mem::take(&mut page.objects) {
+            let metadata = self.metadata(dir, &name)?;
+            page.objects.extend(metadata.map(|file| (name, file.len())));
+        }
+        self.root.check()?;
+        Ok(page)
     }
 
     fn dirs(&self, dir: &str) -> Result<Vec<String>, StoreError> {

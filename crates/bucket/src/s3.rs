@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::io::{self, Read};
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::Method;
 use object_store::path::Path;
 use quick_xml::escape::escape;
-use quorate_archive::{Store, StoreError, Upload};
+use quorate_archive::{Page, PageBuilder, Store, StoreError, Upload};
 use tokio::runtime::Runtime;
 
 use self::client::{Client, Request};
@@ -132,14 +133,14 @@ impl S3 {
         }
     }
 
-    /// Calls `visit` with the names below `dir` that sort after `after`, and their sizes. With `groups`, the objects in a
+    /// Calls `visit` with the names below `dir` that sort after `after`, and their sizes, until it breaks. With `groups`, the objects in a
     /// subdirectory are reported as one name that ends in `/`.
     fn visit(
         &self,
         dir: &str,
         after: &str,
         groups: bool,
-        visit: &mut dyn FnMut(&str, u64),
+        visit: &mut dyn FnMut(&str, u64) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
         let mut prefix = self.key(dir);
         if !prefix.is_empty() {
@@ -153,7 +154,9 @@ impl S3 {
             .map_err(failed)?
         {
             for (name, size) in page {
-                visit(&name, size);
+                if visit(&name, size).is_break() {
+                    return Ok(());
+                }
             }
         }
         Ok(())
@@ -209,7 +212,22 @@ impl Store for S3 {
         after: &str,
         visit: &mut dyn FnMut(&str, u64),
     ) -> Result<(), StoreError> {
-        self.visit(dir, after, false, visit)
+        self.visit(dir, after, false, &mut |name, size_bytes| {
+            visit(name, size_bytes);
+            ControlFlow::Continue(())
+        })
+    }
+
+    fn page(&self, dir: &str, after: &str, count: usize) -> Result<Page, StoreError> {
+        let mut page = PageBuilder::new(count);
+        self.visit(dir, after, false, &mut |name, size_bytes| {
+            page.add(name, size_bytes);
+            match page.is_complete() {
+                true => ControlFlow::Break(()),
+                false => ControlFlow::Continue(()),
+            }
+        })?;
+        Ok(page.finish())
     }
 
     fn dirs(&self, dir: &str) -> Result<Vec<String>, StoreError> {
@@ -218,6 +236,7 @@ impl Store for S3 {
             if let Some((subdir, _)) = name.split_once('/') {
                 names.insert(subdir.to_owned());
             }
+            ControlFlow::Continue(())
         })?;
         Ok(names.into_iter().collect())
     }

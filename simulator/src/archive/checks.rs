@@ -91,8 +91,8 @@ impl Run {
             // It shows entries that the writer has yet to store.
             Error::MissingBase(_) => {
                 let is_later = |end: Checkpoint| end.position.index > archived.end.position.index;
-                let mut segments = others.flat_map(|other| &other.segments);
-                self.loses_objects && segments.any(|(name, _)| is_later(name.end))
+                let mut runs = others.flat_map(|other| &other.runs);
+                self.loses_objects && runs.any(|run| is_later(run.span.end))
             }
             _ => false,
         }
@@ -351,10 +351,11 @@ impl Run {
         if let [problem, ..] = &problems(self)[..] {
             return Err(Violation::new("the archive is sound", problem.clone()));
         }
-        let names = timelines.iter().flat_map(|t| {
-            t.segments
-                .iter()
-                .map(|(s, _)| t.timeline.path(Name::Segment(*s)))
+        let catalog = self.list_segments().expect("the faults have ended");
+        let based = catalog.timelines.iter().filter(|t| !t.bases.is_empty());
+        let names = based.flat_map(|t| {
+            let path_of = |run: &quorate_archive::Run| t.timeline.path(Name::Segment(run.span));
+            t.runs.iter().map(path_of)
         });
         let names = Vec::from_iter(names);
         let Some(name) = self.random.pick(&Vec::from_iter(&names)) else {
@@ -381,7 +382,7 @@ impl Run {
     /// Checks that the last revision of the damaged segment at `path` is restored, if it is without that segment.
     fn check_no_worse_than_missing(&self, catalog: &Catalog, path: &str) -> CheckResult {
         let damaged = catalog.timelines.iter().find_map(|own| {
-            let mut names = own.segments.iter().map(|(name, _)| *name);
+            let mut names = own.runs.iter().map(|run| run.span);
             let name = names.find(|name| own.timeline.path(Name::Segment(*name)) == path)?;
             Some((own.timeline.id, name.end.revision))
         });

@@ -1,7 +1,7 @@
 //! Counts the rare layouts of an archive that its checks have met. Most need two writers in one timeline.
 use quorate_archive::{
-    BaseName, Catalog, Chain, Name, Note, SegmentName, Selector, Standing, TimelineCatalog,
-    TimelineId, TimelineRelations,
+    BaseName, Catalog, Chain, Error, ListingSizes, Name, Note, SegmentName, Selector, Standing,
+    TimelineCatalog, TimelineId, TimelineRelations,
 };
 
 use super::Run;
@@ -90,7 +90,7 @@ impl Run {
                 .filter(|h| h.start().time_ms <= time_ms);
             let mut nexts = paths.filter_map(|h| segments_of(h).find(|s| s.end.time_ms > time_ms));
             nexts.any(|next| {
-                let mut ends = timeline.segments.iter().map(|(name, _)| name.end);
+                let mut ends = timeline.runs.iter().map(|run| run.span.end);
                 next.end.time_ms > future_ms
                     && ends.any(|end| end.position == next.from && end.time_ms > future_ms)
             })
@@ -101,8 +101,8 @@ impl Run {
             self.coverage
                 .hit("time before a jump on another path was refused");
         }
-        let mut pairs = timelines.iter().flat_map(|t| t.segments.windows(2));
-        if pairs.any(|pair| pair[0].0.from == pair[1].0.from) {
+        let mut pairs = timelines.iter().flat_map(|t| t.runs.windows(2));
+        if pairs.any(|pair| pair[0].span.from == pair[1].span.from) {
             self.coverage.hit("time of two writers was refused");
         }
     }
@@ -110,7 +110,7 @@ impl Run {
     /// Counts the place of the segment that was damaged at `path`.
     pub(super) fn count_damage(&mut self, catalog: &Catalog, path: &str) {
         let is_twin = |timeline: &TimelineCatalog| {
-            let mut names = timeline.segments.iter().map(|(name, _)| *name);
+            let mut names = timeline.runs.iter().map(|run| run.span);
             let damaged = names.find(|name| timeline.timeline.path(Name::Segment(*name)) == path);
             let mut replayed = timeline.chains.iter().flat_map(segments_of);
             damaged.is_some_and(|damaged| {
@@ -121,9 +121,9 @@ impl Run {
         if catalog.timelines.iter().any(is_twin) {
             self.coverage.hit("twin of a replayed segment was damaged");
         }
-        let mut pairs = catalog.timelines.iter().flat_map(|t| t.segments.windows(2));
+        let mut pairs = catalog.timelines.iter().flat_map(|t| t.runs.windows(2));
         if pairs.any(|pair| {
-            let (a, b) = (pair[0].0.end, pair[1].0.end);
+            let (a, b) = (pair[0].span.end, pair[1].span.end);
             a.position == b.position && a.revision != b.revision
         }) {
             self.coverage.hit("twin of a segment had no marks");
@@ -135,20 +135,35 @@ impl Run {
         }
     }
 
+    /// Lists the archive with a run for each segment.
+    pub(super) fn list_segments(&self) -> Result<Catalog, Error> {
+        let sizes = ListingSizes {
+            run_segments: 1,
+            ..ListingSizes::default()
+        };
+        Catalog::load(&self.archive.clone().with_sizes(sizes))
+    }
+
     pub(super) fn timelines(&self) -> Vec<TimelineCatalog> {
-        let catalog = self.store.without_faults(|| Catalog::load(&self.archive));
+        let catalog = self.store.without_faults(|| self.list_segments());
         catalog.map(|catalog| catalog.timelines).unwrap_or_default()
     }
 }
 
 fn segments_of(chain: &Chain) -> impl Iterator<Item = SegmentName> + '_ {
-    chain.segments.iter().map(|(name, _)| *name)
+    let backwards = Vec::from_iter(chain.runs_backwards().map(|run| run.span));
+    backwards.into_iter().rev()
 }
 
 /// Returns true if a chain ends at a random position inside another one, and no third one begins after it.
 fn looks_like_fork(chain: &Chain, timeline: &TimelineCatalog) -> bool {
     let end = chain.end();
-    let others = || timeline.chains.iter().filter(|other| *other != chain);
+    let others = || {
+        timeline
+            .chains
+            .iter()
+            .filter(|other| !std::ptr::eq(*other, chain))
+    };
     let passes = |other: &Chain| other.end().position.index >= end.position.index;
     end.anchor == 0
         && others().any(passes)
@@ -158,13 +173,13 @@ fn looks_like_fork(chain: &Chain, timeline: &TimelineCatalog) -> bool {
 /// Returns true if a segment of another writer begins before a base, and ends after it.
 fn has_way_around(base: &BaseName, timeline: &TimelineCatalog) -> bool {
     let index = base.end.position.index;
-    let mut names = timeline.segments.iter().map(|(name, _)| name);
+    let mut names = timeline.runs.iter().map(|run| run.span);
     names.any(|name| name.from.index < index && index < name.end.position.index)
 }
 
 /// Returns true if a segment from a base without a position ends where a segment from another position does.
 fn has_join_without_position(timeline: &TimelineCatalog) -> bool {
-    let names = || timeline.segments.iter().map(|(name, _)| name);
+    let names = || timeline.runs.iter().map(|run| run.span);
     let random = timeline.bases.iter().filter(|base| base.end.anchor == 0);
     let mut firsts = random.flat_map(|base| names().filter(|name| name.from == base.end.position));
     firsts.any(|first| {
@@ -174,7 +189,7 @@ fn has_join_without_position(timeline: &TimelineCatalog) -> bool {
 
 /// Returns true if a timeline has noted that it covers another one further than the path from that one's newest base leads.
 fn covers_beyond_tail(own: &TimelineCatalog, other: &TimelineCatalog) -> bool {
-    let has_newest_base = |h: &&Chain| h.bases.last() == other.bases.last();
+    let has_newest_base = |h: &&Chain| other.bases.last() == Some(&h.last_base);
     let tail = other.chains.iter().rfind(has_newest_base);
     tail.is_some_and(|tail| {
         own.notes.iter().any(|note| {

@@ -21,7 +21,7 @@ mod member;
 
 use std::sync::Arc;
 
-use quorate_archive::{Archive, Checkpoint, Keys, Selector, WriterOptions};
+use quorate_archive::{Archive, Checkpoint, Keys, ListingSizes, Selector, WriterOptions};
 use quorate_disk::{Disk, SimDisk};
 
 use self::cluster::{Cluster, Fault};
@@ -101,12 +101,18 @@ impl Run {
         let mut random = Random::for_purpose(seed, "archive");
         let store = Arc::new(FaultyStore::new(seed));
         let is_encrypted = random.one_in(3);
+        let mut size_random = Random::for_purpose(seed, "listings");
+        let sizes = ListingSizes {
+            page_names: size_random.pick(&[7, 1_000, 1_000]).unwrap_or(1),
+            run_segments: size_random.pick(&[1, 3, 1_000]).unwrap_or(1),
+        };
         let archive = |digits: &str| {
             let file = String::from_iter(digits.chars().map(|d| d.to_string().repeat(64) + "\n"));
             Archive::new(
                 store.clone(),
                 Keys::parse(file.as_bytes()).ok().filter(|_| is_encrypted),
             )
+            .with_sizes(sizes)
         };
         let options = WriterOptions {
             cluster_id: 7,

@@ -1,6 +1,9 @@
 //! The content of an archive, as its listings show it.
+use super::runs::RunBuilder;
 use crate::error::if_intact;
-use crate::{Archive, BaseName, Chain, Error, Fault, Name, Note, Rehearsed, SegmentName, Timeline};
+use crate::{
+    Archive, BaseName, Chain, Error, Fault, Name, Note, Rehearsed, Run, Selector, Timeline,
+};
 
 /// All timelines of an archive.
 #[derive(Clone)]
@@ -22,16 +25,18 @@ pub struct TimelineCatalog {
     verified: Vec<BaseName>,
     /// Bases whose size has changed since they were verified. They count as missing.
     pub(crate) damaged: Vec<(BaseName, Fault)>,
-    /// Its segments with their sizes in bytes, ordered by their first index.
-    pub segments: Vec<(SegmentName, u64)>,
+    /// Its segments, ordered by their first index.
+    pub runs: Vec<Run>,
     /// Its notes, in order.
     pub notes: Vec<Note>,
     /// Size of all its objects, in bytes.
     pub size_bytes: u64,
     /// Index of the oldest base that has not expired, and true if its mark is encrypted.
     pub(crate) oldest: Option<(u64, bool)>,
-    /// Objects before that base, which are not deleted yet.
+    /// Objects before that base which are not deleted yet, except the segments.
     pub(crate) expired: Vec<Name>,
+    /// True if segments before that base are not deleted yet.
+    pub(crate) has_expired_segments: bool,
 }
 
 impl Catalog {
@@ -46,15 +51,9 @@ impl Catalog {
     /// Lists an archive without the segments before each timeline's last two bases. That suffices to plan the newest moment.
     pub(crate) fn load_ends(archive: &Archive) -> Result<Self, Error> {
         Self::load_each(archive, |timeline| {
-            let mut names = archive.list(timeline, "bases", "")?;
-            let newest_base = TimelineCatalog::of_names(timeline, names.clone())
-                .bases
-                .pop();
-            // Segment names begin with their first index, so listing after this prefix skips the older segments.
-            let previous_base_index = newest_base.map_or(0, |base| base.previous);
-            let after = format!("{previous_base_index:016x}");
-            names.extend(archive.list(timeline, "log", &after)?);
-            Ok(TimelineCatalog::of_names(timeline, names))
+            let catalog = TimelineCatalog::load_bases(archive, timeline)?;
+            let previous_index = catalog.bases.last().map_or(0, |base| base.previous);
+            catalog.with_segments(archive, previous_index.saturating_sub(1))
         })
     }
 
@@ -71,26 +70,47 @@ impl Catalog {
 
     /// Removes the base or segment that `error` concerns, and recomputes the chains. Returns false if the catalog has
     /// no such object.
-    pub(super) fn remove(&mut self, error: &Error) -> bool {
+    pub(super) fn remove(&mut self, archive: &Archive, error: &Error) -> Result<bool, Error> {
         for catalog in &mut self.timelines {
-            let is_kept = |name| !error.is_about(&catalog.timeline.path(name));
-            let count_before = catalog.bases.len() + catalog.segments.len();
-            catalog.bases.retain(|base| is_kept(Name::Base(*base)));
-            catalog
-                .segments
-                .retain(|(segment, _)| is_kept(Name::Segment(*segment)));
-            catalog.chains = Chain::find(catalog.timeline, &catalog.bases, &catalog.segments);
-            if catalog.bases.len() + catalog.segments.len() < count_before {
-                return true;
+            if let Some(name) = error.object_in(catalog.timeline) {
+                return catalog.remove(archive, name);
             }
         }
-        false
+        Ok(false)
+    }
+
+    /// Returns a selector of the same chains whose branch is the end of a run or a base, unless no object ends there.
+    pub(super) fn resolve(&self, archive: &Archive, selector: Selector) -> Result<Selector, Error> {
+        let mut timelines = self.timelines.iter();
+        let catalog = timelines.find(|catalog| catalog.timeline.id == selector.timeline);
+        let Some((catalog, hash)) = catalog.zip(selector.branch) else {
+            return Ok(selector);
+        };
+        let ends_there = |run: &Run| run.span.end.position.hash == hash;
+        let is_base = catalog
+            .bases
+            .iter()
+            .any(|base| base.end.position.hash == hash);
+        if is_base || catalog.runs.iter().any(ends_there) {
+            return Ok(selector);
+        }
+        for run in catalog.runs.iter().rev() {
+            if run
+                .unfold(archive, catalog.timeline)?
+                .iter()
+                .any(ends_there)
+            {
+                let branch = Some(run.span.end.position.hash);
+                return Ok(Selector { branch, ..selector });
+            }
+        }
+        Ok(selector)
     }
 
     /// Returns the highest revision in any object.
     pub fn highest_revision(&self) -> i64 {
         let ends = self.timelines.iter().flat_map(|timeline| {
-            let segments = timeline.segments.iter().map(|(name, _)| name.end);
+            let segments = timeline.runs.iter().map(|run| run.span.end);
             segments.chain(timeline.bases.iter().map(|base| base.end))
         });
         ends.map(|end| end.revision).max().unwrap_or(0)
@@ -100,9 +120,51 @@ impl Catalog {
 impl TimelineCatalog {
     pub(crate) fn load(archive: &Archive, timeline: Timeline) -> Result<Self, Error> {
         // A base is written after the segments before it, so in this order none of them seems to be missing.
-        let mut names = archive.list(timeline, "bases", "")?;
-        names.extend(archive.list(timeline, "log", "")?);
-        Ok(Self::of_names(timeline, names))
+        Self::load_bases(archive, timeline)?.with_segments(archive, 0)
+    }
+
+    /// Completes a catalog of bases with the segments that begin after the entry at `index`.
+    fn with_segments(mut self, archive: &Archive, index: u64) -> Result<Self, Error> {
+        let bases = self.bases.iter().map(|base| base.end.position).collect();
+        let mut runs = RunBuilder::new(bases, archive.sizes().run_segments);
+        for listed in archive.segments(self.timeline, index, usize::MAX) {
+            let segment = listed?;
+            self.size_bytes = self.size_bytes.saturating_add(segment.size_bytes);
+            match is_before(&Name::Segment(segment.span), self.oldest_index()) {
+                true => self.has_expired_segments = true,
+                false => runs.add(segment),
+            }
+        }
+        self.runs = runs.finish();
+        self.find_chains();
+        Ok(self)
+    }
+
+    fn find_chains(&mut self) {
+        self.runs
+            .sort_by_key(|run| (run.span.from, run.span.end.position));
+        self.chains = Chain::find(self.timeline, &self.bases, &self.runs);
+    }
+
+    /// Removes a base or a segment. Returns false if the catalog does not have it.
+    fn remove(&mut self, archive: &Archive, name: Name) -> Result<bool, Error> {
+        let count_before = self.bases.len() + self.segment_count();
+        self.bases.retain(|base| Name::Base(*base) != name);
+        if let Name::Segment(segment) = name {
+            let overlapping = Vec::from_iter(self.runs.extract_if(.., |run| run.overlaps(segment)));
+            for run in overlapping {
+                self.runs.extend(run.unfold(archive, self.timeline)?);
+            }
+            self.runs.retain(|run| run.span != segment);
+        }
+        self.find_chains();
+        Ok(self.bases.len() + self.segment_count() < count_before)
+    }
+
+    /// Returns the number of its segments.
+    #[must_use]
+    pub fn segment_count(&self) -> usize {
+        self.runs.iter().map(|run| run.count).sum()
     }
 
     /// Builds the catalog of a timeline from the names of its objects and their sizes in bytes.
@@ -119,11 +181,12 @@ impl TimelineCatalog {
             bases: Vec::new(),
             verified: Vec::new(),
             damaged: Vec::new(),
-            segments: Vec::new(),
+            runs: Vec::new(),
             notes: Vec::new(),
             size_bytes: 0,
             oldest: oldest_marks.max(),
             expired: Vec::new(),
+            has_expired_segments: false,
         };
         let oldest = catalog.oldest_index();
         let mut bases = Vec::new();
@@ -131,7 +194,7 @@ impl TimelineCatalog {
             catalog.size_bytes = catalog.size_bytes.saturating_add(size_bytes);
             match name {
                 name if is_before(&name, oldest) => catalog.expired.push(name),
-                Name::Segment(segment) => catalog.segments.push((segment, size_bytes)),
+                Name::Segment(segment) => catalog.runs.push(Run::of(segment, size_bytes)),
                 Name::Base(base) => bases.push((base, size_bytes)),
                 Name::Note(note) => catalog.notes.push(note),
                 Name::Oldest(..) => {}
@@ -141,11 +204,8 @@ impl TimelineCatalog {
         catalog
             .bases
             .sort_by_key(|base| (base.end.position.index, base.end.time_ms));
-        catalog
-            .segments
-            .sort_by_key(|(name, _)| (name.from, name.end.position));
         catalog.notes.sort_unstable();
-        catalog.chains = Chain::find(timeline, &catalog.bases, &catalog.segments);
+        catalog.find_chains();
         catalog
     }
 
@@ -291,8 +351,8 @@ impl TimelineCatalog {
     /// gap if the writer could not archive the entries between its `log_end` and its own index.
     pub(crate) fn holes(&self) -> impl Iterator<Item = Error> {
         // Each range is a pair: the index before its first entry, and the index of its last entry.
-        let segments = self.segments.iter();
-        let segments = segments.map(|(name, _)| (name.from.index, name.end.position.index));
+        let spans = self.runs.iter().map(|run| run.span);
+        let segments = spans.map(|span| (span.from.index, span.end.position.index));
         let gaps = self
             .bases
             .iter()
@@ -323,8 +383,8 @@ impl TimelineCatalog {
                 return Err(error);
             }
         }
-        let mut segments = self.segments.iter().map(|(name, _)| name);
-        let Some(unreached) = segments.find(|name| name.end.position.index > end_index) else {
+        let mut spans = self.runs.iter().map(|run| run.span);
+        let Some(unreached) = spans.find(|span| span.end.position.index > end_index) else {
             return Ok(());
         };
         if self.bases.is_empty() {

@@ -1,69 +1,61 @@
 //! Chains: the paths from a base along segments that fit together.
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use crate::error::if_intact;
-use crate::{Archive, BaseName, Checkpoint, Error, Position, SegmentName, Timeline};
+use crate::{Archive, BaseName, Checkpoint, Error, Position, Run, SegmentName, Timeline};
 
 /// Objects from which every moment between the first base and the end can be restored.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Chain {
     /// Timeline that has the objects.
     pub timeline: Timeline,
-    /// Bases on the path, the oldest first. **Invariant:** not empty.
-    pub bases: Vec<BaseName>,
-    /// Segments from the first base on, each with its size in bytes. Each begins where the one before it ends.
-    pub segments: Vec<(SegmentName, u64)>,
-    /// Positions at which several segments begin. The path may change there from one writer to another.
-    pub(crate) junctions: BTreeSet<Position>,
+    /// The oldest base on the path.
+    pub first_base: BaseName,
+    /// The newest one.
+    pub last_base: BaseName,
+    /// Earliest time of these bases.
+    start_ms: u64,
+    /// Its last run, if it has any.
+    last_run: Option<Run>,
+    /// Position up to which it is the best path. Only its last run may follow that.
+    best_until: Position,
+    /// All chains of a timeline share these, so that a dead end costs no copy of what precedes it.
+    paths: Arc<Paths>,
 }
 
 impl Chain {
     /// Returns one chain for each reachable position at which no further segment begins, ordered by their ends. A fork
-    /// leaves two chains, and two writers of one history may do so too. `segments` must be sorted by their first index.
+    /// leaves two chains, and two writers of one history may do so too. `runs` must be sorted by their first index.
     ///
     /// Where two paths join and the preferred one begins at a later base, the other also becomes a chain that ends
     /// there.
-    pub(crate) fn find(
-        timeline: Timeline,
-        bases: &[BaseName],
-        segments: &[(SegmentName, u64)],
-    ) -> Vec<Self> {
-        let bases: BTreeMap<_, _> = bases
-            .iter()
-            .map(|base| (base.end.position, *base))
-            .collect();
-        let Paths { incoming, starts } = Paths::find(&bases, segments);
-        let junctions = junctions(segments);
-        // Builds a chain by following the best path backwards from `position`, collecting the bases on the way.
-        let chain_ending_at = |mut position: Position| {
-            let mut chain = Self {
-                timeline,
-                bases: Vec::from_iter(bases.get(&position).copied()),
-                segments: Vec::new(),
-                junctions: junctions.clone(),
-            };
-            while let Some(&(name, size_bytes)) = incoming.get(&position) {
-                position = name.from;
-                chain.segments.push((name, size_bytes));
-                chain.bases.extend(bases.get(&position));
-            }
-            chain.bases.reverse();
-            chain.segments.reverse();
-            chain
+    pub(crate) fn find(timeline: Timeline, bases: &[BaseName], runs: &[Run]) -> Vec<Self> {
+        let (paths, reached) = Paths::find(bases, runs);
+        let paths = Arc::new(paths);
+        let chain_ending_at = |position: Position| Self {
+            timeline,
+            first_base: paths.bases[&reached[&position].first],
+            last_base: paths.bases[&reached[&position].last],
+            start_ms: reached[&position].start_ms,
+            last_run: paths.incoming.get(&position).copied(),
+            best_until: position,
+            paths: Arc::clone(&paths),
         };
         let mut chains = Vec::new();
-        let mut ends = BTreeSet::from_iter(starts.keys().copied());
-        for &(name, size_bytes) in segments {
-            ends.remove(&name.from);
-            // This segment ends on a path that begins at a later base. Only its own path has the moments before that
-            // base.
-            if let Some(&start) = starts.get(&name.from)
-                && start < starts[&name.end.position]
+        let mut ends = BTreeSet::from_iter(reached.keys().copied());
+        for run in runs {
+            let SegmentName { from, end, .. } = run.span;
+            ends.remove(&from);
+            // This run ends on a path that begins at a later base. Only its own path has the moments before that base.
+            if let Some(own) = reached.get(&from)
+                && own.first.index < reached[&end.position].first.index
             {
-                let mut chain = chain_ending_at(name.from);
-                chain.segments.push((name, size_bytes));
-                chains.push(chain);
+                chains.push(Self {
+                    last_run: Some(*run),
+                    ..chain_ending_at(from)
+                });
             }
         }
         chains.extend(ends.into_iter().map(chain_ending_at));
@@ -73,33 +65,55 @@ impl Chain {
 
     /// Returns the first moment. Its time is the earliest of all bases, because a writer that was paused dates its base late.
     pub fn start(&self) -> Checkpoint {
-        let first = self.bases[0].end;
-        let times = self.bases.iter().map(|base| base.end.time_ms);
         Checkpoint {
-            time_ms: times.fold(first.time_ms, u64::min),
-            ..first
+            time_ms: self.start_ms,
+            ..self.first_base.end
         }
     }
 
     /// Returns the last moment.
     pub fn end(&self) -> Checkpoint {
-        let base = self.bases[self.bases.len() - 1].end;
+        let base = self.last_base.end;
         let after_base = |end: &Checkpoint| end.position.index > base.position.index;
-        let last = self.segments.last().map(|(name, _)| name.end);
+        let last = self.last_run.map(|run| run.span.end);
         last.filter(after_base).unwrap_or(base)
+    }
+
+    /// Returns the runs from its end back to its first base. Each ends where the one before it begins.
+    pub fn runs_backwards(&self) -> impl Iterator<Item = Run> {
+        let previous = |run: &Run| self.paths.incoming.get(&run.span.from).copied();
+        std::iter::successors(self.last_run, previous)
+    }
+
+    /// Returns the bases on the path, the newest first.
+    pub fn bases_backwards(&self) -> impl Iterator<Item = BaseName> {
+        let previous = |position: &Position| Some(self.paths.incoming.get(position)?.span.from);
+        let positions = std::iter::successors(Some(self.best_until), previous);
+        positions.filter_map(|position| self.paths.bases.get(&position).copied())
+    }
+
+    /// Returns true if several segments begin at a position. The path may change there from one writer to another.
+    pub(crate) fn has_junction(&self, position: Position) -> bool {
+        self.paths.junctions.contains(&position)
     }
 
     /// Returns the time of its last mark. A later base proves nothing about the time between, because its clock may have jumped.
     pub(crate) fn last_mark_ms(&self) -> u64 {
-        self.segments
-            .last()
-            .map_or(self.start().time_ms, |(name, _)| name.end.time_ms)
+        self.last_run
+            .map_or(self.start_ms, |run| run.span.end.time_ms)
     }
 
-    /// Returns the segments after an index.
-    pub(crate) fn segments_after(&self, index: u64) -> &[(SegmentName, u64)] {
-        let is_before = |(name, _): &(SegmentName, u64)| name.end.position.index <= index;
-        &self.segments[self.segments.partition_point(is_before)..]
+    /// Returns the first segment that ends at or after an index. May list one run.
+    fn segment_with(&self, archive: &Archive, index: u64) -> Result<Option<SegmentName>, Error> {
+        let reaches = |run: &Run| run.span.end.position.index >= index;
+        let Some(run) = self.runs_backwards().take_while(reaches).last() else {
+            return Ok(None);
+        };
+        if run.last().from.index < index {
+            return Ok(Some(run.last()));
+        }
+        let mut segments = run.unfold(archive, self.timeline)?.into_iter();
+        Ok(segments.find(reaches).map(|segment| segment.span))
     }
 
     /// Returns true if the chain passes through a position. May read one segment.
@@ -107,14 +121,14 @@ impl Chain {
         if position.index <= self.start().position.index {
             return Ok(position == self.start().position);
         }
-        let Some((name, _)) = self.segments_after(position.index - 1).first() else {
+        let Some(name) = self.segment_with(archive, position.index)? else {
             return Ok(false);
         };
         if name.end.position.index == position.index {
             return Ok(name.end.position == position);
         }
         // The position lies inside the segment, so its hash is computed from the entries up to it.
-        let entries = archive.read_segment(self.timeline, *name)?.entries;
+        let entries = archive.read_segment(self.timeline, name)?.entries;
         let mut computed = name.from;
         for committed in &entries {
             if committed.entry.index <= position.index {
@@ -185,7 +199,7 @@ impl Chain {
     /// A writer that lacks the anchor entry gives its base a random position (`anchor == 0`), which matches no segment
     /// of another writer, so digests are compared instead. Returns false if the end of `other` has an anchor.
     fn has_last_base_of(&self, archive: &Archive, other: &Self) -> Result<bool, Error> {
-        let base = other.bases[other.bases.len() - 1];
+        let base = other.last_base;
         let index = base.end.position.index;
         let is_inside = self.start().position.index <= index
             && other.end().position.index <= self.end().position.index;
@@ -200,13 +214,16 @@ impl Chain {
     /// Reads the running digest after the entry at `index`, from a base or a segment. An unknown digest is 0 from a
     /// base and `None` from a segment. Also returns `None` if the chain does not have the entry.
     pub(crate) fn digest_at(&self, archive: &Archive, index: u64) -> Result<Option<u64>, Error> {
-        if let Some(base) = self.bases.iter().find(|b| b.end.position.index == index) {
-            return Ok(Some(archive.metadata(self.timeline, *base)?.digest));
+        if let Some(base) = self
+            .bases_backwards()
+            .find(|b| b.end.position.index == index)
+        {
+            return Ok(Some(archive.metadata(self.timeline, base)?.digest));
         }
-        let Some((name, _)) = self.segments_after(index.saturating_sub(1)).first() else {
+        let Some(name) = self.segment_with(archive, index)? else {
             return Ok(None);
         };
-        let entries = archive.read_segment(self.timeline, *name)?.entries;
+        let entries = archive.read_segment(self.timeline, name)?.entries;
         let committed = entries
             .iter()
             .find(|committed| committed.entry.index == index);
@@ -214,51 +231,78 @@ impl Chain {
     }
 }
 
-/// The best path from a base to each position that segments reach.
+/// The best path from a base to each position that runs reach.
+#[derive(Debug)]
 struct Paths {
-    /// For each position, the last segment of its path, with the size in bytes.
-    incoming: BTreeMap<Position, (SegmentName, u64)>,
-    /// For each position, the index of the base at which its path begins.
-    starts: BTreeMap<Position, u64>,
+    bases: BTreeMap<Position, BaseName>,
+    /// For each position, the last run of its path.
+    incoming: BTreeMap<Position, Run>,
+    /// Positions at which several segments begin.
+    junctions: BTreeSet<Position>,
+}
+
+/// The bases on the path to a position.
+#[derive(Clone, Copy)]
+struct PassedBases {
+    first: Position,
+    last: Position,
+    /// Earliest time of them all.
+    start_ms: u64,
 }
 
 impl Paths {
-    /// Follows the segments, which are sorted by their first index, from the bases.
+    /// Follows the runs, which are sorted by their first index, from the bases. Also returns the bases before each position.
     ///
-    /// If several segments end at one position, it takes the one with the highest revision, and then the one whose path begins first.
-    fn find(bases: &BTreeMap<Position, BaseName>, segments: &[(SegmentName, u64)]) -> Self {
+    /// If several runs end at one position, it takes the one with the highest revision, and then the one whose path begins first.
+    fn find(bases: &[BaseName], runs: &[Run]) -> (Self, BTreeMap<Position, PassedBases>) {
+        let bases = BTreeMap::from_iter(bases.iter().map(|base| (base.end.position, *base)));
+        let at_base = |(&position, base): (&Position, &BaseName)| {
+            let passed = PassedBases {
+                first: position,
+                last: position,
+                start_ms: base.end.time_ms,
+            };
+            (position, passed)
+        };
+        let mut reached = BTreeMap::from_iter(bases.iter().map(at_base));
         let mut incoming = BTreeMap::new();
-        let mut starts: BTreeMap<_, _> = bases.keys().map(|base| (*base, base.index)).collect();
-        for &(name, size_bytes) in segments {
-            let Some(&start) = starts.get(&name.from) else {
+        for run in runs {
+            let Some(mut passed) = reached.get(&run.span.from).copied() else {
                 continue;
             };
+            let end = run.span.end.position;
             // A lower revision at the same position means that the writer had not yet recorded time marks for its last
             // entries. If the path continued with another writer's segments, those entries would remain without a time.
-            let rank = |name: &SegmentName| (name.end.revision, Reverse(starts[&name.from]));
-            if let Some((rival, _)) = incoming.get(&name.end.position)
-                && rank(rival) > rank(&name)
+            let rank = |run: &Run| {
+                (
+                    run.span.end.revision,
+                    Reverse(reached[&run.span.from].first.index),
+                )
+            };
+            if incoming
+                .get(&end)
+                .is_some_and(|rival| rank(rival) > rank(run))
             {
                 continue;
             }
-            incoming.insert(name.end.position, (name, size_bytes));
-            starts.insert(name.end.position, start);
+            if let Some(base) = bases.get(&end) {
+                passed.last = end;
+                passed.start_ms = passed.start_ms.min(base.end.time_ms);
+            }
+            incoming.insert(end, *run);
+            reached.insert(end, passed);
         }
-        Self { incoming, starts }
+        let siblings = runs
+            .windows(2)
+            .filter(|pair| pair[0].span.from == pair[1].span.from);
+        let junctions = siblings.map(|pair| pair[0].span.from).collect();
+        let paths = Self {
+            bases,
+            incoming,
+            junctions,
+        };
+        (paths, reached)
     }
-}
-
-/// Returns the positions at which several of the sorted segments begin.
-fn junctions(segments: &[(SegmentName, u64)]) -> BTreeSet<Position> {
-    let mut junctions = BTreeSet::new();
-    for pair in segments.windows(2) {
-        if let [(first, _), (second, _)] = pair
-            && first.from == second.from
-        {
-            junctions.insert(first.from);
-        }
-    }
-    junctions
 }
 
 #[cfg(test)]
@@ -281,15 +325,17 @@ mod tests {
 
     #[test]
     fn first_base_with_a_late_time_hides_no_moment_of_the_next() {
-        let chain = Chain {
-            timeline: Timeline {
-                cluster_id: 1,
-                id: TimelineId(1),
-            },
-            bases: vec![base(1, 56_000), base(2, 50_000)],
-            segments: Vec::new(),
-            junctions: BTreeSet::new(),
+        let timeline = Timeline {
+            cluster_id: 1,
+            id: TimelineId(1),
         };
+        let bases = [base(1, 56_000), base(2, 50_000)];
+        let between = SegmentName {
+            from: bases[0].end.position,
+            end: bases[1].end,
+            is_encrypted: false,
+        };
+        let chain = &Chain::find(timeline, &bases, &[Run::of(between, 1)])[0];
         assert_eq!(chain.start().position.index, 1);
         assert_eq!(chain.start().time_ms, 50_000);
     }

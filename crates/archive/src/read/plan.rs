@@ -7,7 +7,7 @@ use super::search::{Goal, Moment};
 use super::time::{Found, mark_at, mark_of};
 use crate::write::FUTURE_MS_MAX;
 use crate::{
-    Archive, Catalog, Chain, Descent, Error, SegmentName, Standing, TimelineCatalog, TimelineId,
+    Archive, Catalog, Chain, Descent, Error, Run, Standing, TimelineCatalog, TimelineId,
     TimelineRelations,
 };
 
@@ -69,18 +69,25 @@ impl Catalog {
     /// [`Error::Empty`], [`Error::NoTimeline`], [`Error::NotCovered`], [`Error::Ambiguous`]; [`Error::MissingEntries`] if the
     /// moment may lie after a missing segment; the errors of reading a segment.
     pub fn plan(&self, archive: &Archive, target: Target, scope: Scope) -> Result<Plan<'_>, Error> {
+        let selector = scope
+            .selector
+            .map(|selector| self.resolve(archive, selector));
+        let scope = Scope {
+            selector: selector.transpose()?,
+            ..scope
+        };
         let first_error = match self.choose(self, archive, target, scope) {
             Err(error) if error.is_of_object() => error,
             chosen => return chosen,
         };
         let mut intact = self.clone();
-        intact.remove(&first_error);
+        intact.remove(archive, &first_error)?;
         let plan = loop {
             let error = match self.choose(&intact, archive, target, scope) {
                 Ok(plan) => break plan,
                 Err(error) => error,
             };
-            let has_removed_object = intact.remove(&error);
+            let has_removed_object = intact.remove(archive, &error)?;
             if !has_removed_object {
                 // Other errors may only result from the removals, so the original damage is reported in their place.
                 return match error {
@@ -334,8 +341,8 @@ fn may_follow(later: &TimelineCatalog, earlier: &TimelineCatalog) -> bool {
     let is_related = later.timeline.cluster_id == earlier.timeline.cluster_id
         || later.family() == earlier.family();
     let end_index = earlier.end_index();
-    let ends_within = |(name, _): &(SegmentName, u64)| name.end.position.index <= end_index;
-    let is_covered = earlier.covers(later_id).is_some() && later.segments.iter().all(ends_within);
+    let ends_within = |run: &Run| run.span.end.position.index <= end_index;
+    let is_covered = earlier.covers(later_id).is_some() && later.runs.iter().all(ends_within);
     is_related && later_id > earlier.timeline.id && !earlier.has_seen(later_id) && !is_covered
 }
 
@@ -559,7 +566,7 @@ pub fn selectors(chains: &[&Chain]) -> Vec<String> {
 }
 
 impl Selector {
-    /// Returns true if a chain is in the named timeline and, if a branch is named, has an object that ends with that hash.
+    /// Returns true if a chain is in the named timeline and, if a branch is named, has a run or a base that ends with that hash.
     fn selects(&self, chain: &Chain) -> bool {
         if chain.timeline.id != self.timeline {
             return false;
@@ -567,8 +574,8 @@ impl Selector {
         let Some(branch) = self.branch else {
             return true;
         };
-        let segment_ends = chain.segments.iter().map(|(name, _)| name.end);
-        let base_ends = chain.bases.iter().map(|base| base.end);
+        let segment_ends = chain.runs_backwards().map(|run| run.span.end);
+        let base_ends = chain.bases_backwards().map(|base| base.end);
         segment_ends
             .chain(base_ends)
             .any(|end| end.position.hash == branch)

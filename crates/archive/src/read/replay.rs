@@ -252,7 +252,7 @@ impl Replay {
         moment: Moment,
         options: ReplayOptions<'_>,
     ) -> Result<(), Error> {
-        let is_applied = |edge: &Edge| edge.name.end.position.index <= self.index();
+        let is_applied = |edge: &Edge| edge.run.span.end.position.index <= self.index();
         let applied_count = route.segments.partition_point(is_applied);
         let mut remaining = &route.segments[applied_count..];
         while !remaining.is_empty() {

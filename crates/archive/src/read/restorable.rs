@@ -59,7 +59,7 @@ impl Plan<'_> {
         let mut search = Search::new(self.timelines, self.chain.timeline);
         // Index and salvage mark of the first base whose metadata is read, which is the best one.
         let mut best_base = None;
-        let result = search.run(&self.goal, |route| {
+        let result = search.run(archive, &self.goal, |route| {
             let base = route.base;
             if base.is_suspect && refuses_suspects {
                 return Err(Fault::Suspect.of(&base.path()));

@@ -2,10 +2,15 @@
 //!
 //! Equal positions prove equal histories. So each segment is an edge between two positions, and each base is a starting point,
 //! whoever has stored them. Only reading shows whether an object is intact. If one fails, the search goes on without it.
+//!
+//! It chooses among whole runs, and then lists the segments of those that it has chosen.
 use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{BaseName, Checkpoint, Error, Name, Position, SegmentName, Timeline, TimelineCatalog};
+use crate::{
+    Archive, BaseName, Checkpoint, Error, Name, Position, Run, SegmentName, Timeline,
+    TimelineCatalog,
+};
 
 /// The objects that may lead to a moment.
 pub(crate) struct Search {
@@ -13,8 +18,10 @@ pub(crate) struct Search {
     pub(crate) bases: Vec<Start>,
     /// Errors of the objects that have failed, in that order.
     pub(crate) skipped: Vec<Error>,
-    /// **Invariant:** ordered by the position at which they begin.
-    segments: Vec<Edge>,
+    /// The runs of all timelines.
+    runs: Vec<Edge>,
+    /// The segments and runs that have failed.
+    failed: BTreeSet<(Timeline, SegmentName)>,
     /// Timeline whose objects are tried first.
     preferred: Timeline,
 }
@@ -27,13 +34,11 @@ pub(crate) struct Start {
     pub(crate) is_suspect: bool,
 }
 
-/// A segment in its timeline.
+/// A run in its timeline.
 #[derive(Clone, Copy)]
 pub(crate) struct Edge {
     pub(crate) timeline: Timeline,
-    pub(crate) name: SegmentName,
-    pub(crate) size_bytes: u64,
-    has_failed: bool,
+    pub(crate) run: Run,
 }
 
 /// A moment in one history.
@@ -55,6 +60,7 @@ pub(crate) enum Moment {
 /// A base, and the segments from there to a goal.
 pub(crate) struct Route {
     pub(crate) base: Start,
+    /// **Invariant:** outside this file, each has one segment.
     pub(crate) segments: Vec<Edge>,
 }
 
@@ -62,7 +68,7 @@ impl Search {
     /// Collects the bases and segments of all `timelines`. Where there is a choice, those of `preferred` are used.
     pub(crate) fn new(timelines: &[TimelineCatalog], preferred: Timeline) -> Self {
         let mut bases = Vec::new();
-        let mut segments = Vec::new();
+        let mut runs = Vec::new();
         for catalog in timelines {
             let timeline = catalog.timeline;
             bases.extend(catalog.bases.iter().map(|&name| Start {
@@ -70,14 +76,13 @@ impl Search {
                 name,
                 is_suspect: catalog.is_suspect(&name),
             }));
-            let listed = catalog.segments.iter();
-            segments.extend(listed.map(|&(name, bytes)| Edge::new(timeline, name, bytes)));
+            runs.extend(catalog.runs.iter().map(|&run| Edge { timeline, run }));
         }
-        segments.sort_by_key(|edge| (edge.name.from, edge.timeline != preferred));
         Self {
             bases,
             skipped: Vec::new(),
-            segments,
+            runs,
+            failed: BTreeSet::new(),
             preferred,
         }
     }
@@ -86,19 +91,31 @@ impl Search {
     /// Returns `None` if no route is left.
     pub(crate) fn run<T>(
         &mut self,
+        archive: &Archive,
         goal: &Goal,
         mut attempt: impl FnMut(&Route) -> Result<T, Error>,
     ) -> Result<Option<T>, Error> {
-        while let Some(route) = self.route(goal) {
+        let mut edges = self.runs.clone();
+        while let Some(route) = self.route(&mut edges, goal) {
+            let folded = route.segments.iter().filter(|edge| edge.run.count > 1);
+            let folded = BTreeSet::from_iter(folded.map(Edge::key));
+            if !folded.is_empty() {
+                self.unfold(archive, &mut edges, |edge| folded.contains(&edge.key()))?;
+                continue;
+            }
             let error = match attempt(&route) {
                 Ok(result) => return Ok(Some(result)),
                 Err(error) => error,
             };
+            let mut segments = route.segments.iter();
             if error.is_about(&route.base.path()) {
                 self.bases.retain(|base| *base != route.base);
-            } else if let Some(edge) = self.segments.iter_mut().find(|e| error.is_about(&e.path()))
-            {
-                edge.has_failed = true;
+            } else if let Some(failed) = segments.find(|edge| error.is_about(&edge.path())) {
+                self.failed.insert(failed.key());
+                // A way around it may begin and end inside another timeline's run.
+                self.unfold(archive, &mut edges, |edge| {
+                    edge.run.overlaps(failed.run.span)
+                })?;
             } else {
                 return Err(error);
             }
@@ -107,22 +124,45 @@ impl Search {
         Ok(None)
     }
 
-    /// Returns the route from the best base that reaches the goal.
-    fn route(&self, goal: &Goal) -> Option<Route> {
+    /// Replaces the wanted runs among `edges` with their segments. A run fails if one of those has been deleted.
+    fn unfold(
+        &mut self,
+        archive: &Archive,
+        edges: &mut Vec<Edge>,
+        is_wanted: impl Fn(&Edge) -> bool,
+    ) -> Result<(), Error> {
+        let wanted = edges.extract_if(.., |edge| edge.run.count > 1 && is_wanted(edge));
+        for edge in Vec::from_iter(wanted) {
+            match edge.run.unfold(archive, edge.timeline) {
+                Ok(segments) => edges.extend(segments.into_iter().map(|run| Edge { run, ..edge })),
+                Err(error @ Error::MissingEntries { .. }) => {
+                    self.skipped.push(error);
+                    self.failed.insert(edge.key());
+                    edges.push(edge);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the route along `edges` from the best base that reaches the goal.
+    fn route(&self, edges: &mut [Edge], goal: &Goal) -> Option<Route> {
+        edges.sort_by_key(|edge| (edge.run.span.from, edge.timeline != self.preferred));
         // Walk back from the goal. `in_history` collects the positions of its history, which even the name of a failed segment
         // proves. `onward` maps a position to the usable segment that leads from there toward the goal.
         let mut in_history = goal.ends.clone();
         let mut onward = BTreeMap::new();
-        for edge in self.segments.iter().rev() {
-            let SegmentName { from, end, .. } = edge.name;
+        for edge in edges.iter().rev() {
+            let SegmentName { from, end, .. } = edge.run.span;
             if !in_history.contains(&end.position) {
                 continue;
             }
             in_history.insert(from);
             let ends_at_or_after_goal = goal.moment.compare(end).is_ge();
             let leads_to_goal = ends_at_or_after_goal || onward.contains_key(&end.position);
-            if leads_to_goal && !edge.has_failed {
-                onward.insert(from, *edge);
+            if leads_to_goal && !self.failed.contains(&edge.key()) {
+                onward.insert(from, edge);
             }
         }
         // A base before the goal needs segments that lead there. A base at the goal only has to be in its history.
@@ -137,8 +177,8 @@ impl Search {
         let mut end = base.name.end;
         while goal.moment.compare(end).is_lt() {
             let edge = onward[&end.position];
-            segments.push(edge);
-            end = edge.name.end;
+            segments.push(*edge);
+            end = edge.run.span.end;
         }
         Some(Route { base, segments })
     }
@@ -166,17 +206,12 @@ impl Start {
 }
 
 impl Edge {
-    pub(crate) fn new(timeline: Timeline, name: SegmentName, size_bytes: u64) -> Self {
-        Self {
-            timeline,
-            name,
-            size_bytes,
-            has_failed: false,
-        }
+    fn key(&self) -> (Timeline, SegmentName) {
+        (self.timeline, self.run.span)
     }
 
     pub(crate) fn path(&self) -> String {
-        self.timeline.path(Name::Segment(self.name))
+        self.timeline.path(Name::Segment(self.run.span))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Turns a time into an entry of one chain, by the marks in its segments.
 use quorate_core::TimeMark;
 
-use crate::{Archive, Chain, Checkpoint, Error, SegmentName};
+use crate::{Archive, Chain, Checkpoint, Error, Run, SegmentName};
 
 /// The last entry that a chain shows at or before a time.
 #[derive(Clone, Copy)]
@@ -21,19 +21,21 @@ pub(super) struct Found {
 /// # Errors
 /// [`Error::TimeUnknown`] if the cluster may have had a higher revision than that entry's.
 pub(super) fn mark_at(archive: &Archive, chain: &Chain, time_ms: u64) -> Result<Found, Error> {
-    let mut bases = chain.bases.iter().map(|base| base.end);
-    let base = bases.rfind(|base| base.time_ms <= time_ms);
+    let mut bases = chain.bases_backwards().map(|base| base.end);
+    let base = bases.find(|base| base.time_ms <= time_ms);
     let base = base.ok_or(Error::NotCovered)?;
-    let segments = chain.segments_after(base.position.index);
+    let mut segments = Segments::after(archive, chain, base.position.index);
     // The last mark at or before the time is in the first segment that ends after it, or else in an earlier one.
-    let first_later = segments
-        .iter()
-        .position(|(name, _)| name.end.time_ms > time_ms);
-    let first_later = first_later.unwrap_or(segments.len());
-    let marks_of =
-        |(name, _): &(_, u64)| Ok::<_, Error>(archive.read_segment(chain.timeline, *name)?.marks);
+    let mut first_later = 0;
+    while segments
+        .get(first_later)?
+        .is_some_and(|name| name.end.time_ms <= time_ms)
+    {
+        first_later += 1;
+    }
+    let marks_of = |name: &_| Ok::<_, Error>(archive.read_segment(chain.timeline, *name)?.marks);
     let mut mark = mark_of(base);
-    for segment in segments.iter().take(first_later + 1).rev() {
+    for segment in segments.listed.iter().take(first_later + 1).rev() {
         if let Some(dated) = marks_of(segment)?
             .iter()
             .rfind(|d| d.mark.time_ms <= time_ms)
@@ -45,7 +47,7 @@ pub(super) fn mark_at(archive: &Archive, chain: &Chain, time_ms: u64) -> Result<
     let LaterMarks {
         doubtful_revision,
         next_ms,
-    } = read_later_marks(archive, chain, segments, first_later, mark, time_ms)?;
+    } = read_later_marks(segments, first_later, mark, time_ms)?;
     match doubtful_revision {
         Some(last) if last > mark.revision => Err(Error::TimeUnknown {
             first: mark.revision,
@@ -56,6 +58,38 @@ pub(super) fn mark_at(archive: &Archive, chain: &Chain, time_ms: u64) -> Result<
             is_doubtful: doubtful_revision.is_some(),
             next_ms,
         }),
+    }
+}
+
+/// The segments of a chain after one of its bases, which are listed as far as they are needed.
+struct Segments<'a> {
+    archive: &'a Archive,
+    chain: &'a Chain,
+    listed: Vec<SegmentName>,
+    /// The runs after those, the newest first.
+    unlisted: Vec<Run>,
+}
+
+impl<'a> Segments<'a> {
+    fn after(archive: &'a Archive, chain: &'a Chain, index: u64) -> Self {
+        let is_later = |run: &Run| run.span.end.position.index > index;
+        Self {
+            archive,
+            chain,
+            listed: Vec::new(),
+            unlisted: chain.runs_backwards().take_while(is_later).collect(),
+        }
+    }
+
+    fn get(&mut self, at: usize) -> Result<Option<SegmentName>, Error> {
+        while self.listed.len() <= at
+            && let Some(run) = self.unlisted.pop()
+        {
+            let segments = run.unfold(self.archive, self.chain.timeline)?;
+            self.listed
+                .extend(segments.iter().map(|segment| segment.span));
+        }
+        Ok(self.listed.get(at).copied())
     }
 }
 
@@ -71,21 +105,23 @@ struct LaterMarks {
 /// Reads the marks after `time_ms`, from `segments[first_later]` on. Stops at a mark whose entries are certainly later, or once a
 /// doubtful mark has a higher revision than `current`, the last mark before that time.
 fn read_later_marks(
-    archive: &Archive,
-    chain: &Chain,
-    segments: &[(SegmentName, u64)],
+    mut segments: Segments<'_>,
     first_later: usize,
     current: TimeMark,
     time_ms: u64,
 ) -> Result<LaterMarks, Error> {
     let mut summary = LaterMarks::default();
-    for (at, (name, _)) in segments.iter().enumerate().skip(first_later) {
-        let mut marks = archive.read_segment(chain.timeline, *name)?.marks;
+    let Segments { archive, chain, .. } = segments;
+    for at in first_later.. {
+        let Some(name) = segments.get(at)? else {
+            break;
+        };
+        let mut marks = archive.read_segment(chain.timeline, name)?.marks;
         // At a junction the segments may change to another writer. If the previous segment ends with unmarked entries,
         // the first mark of the new writer does not tell when they were applied, so it counts as late.
-        let may_change_writer = at > 0 && chain.junctions.contains(&name.from);
+        let may_change_writer = at > 0 && chain.has_junction(name.from);
         if may_change_writer && let Some(first) = marks.first_mut() {
-            let (previous_name, _) = segments[at - 1];
+            let previous_name = segments.listed[at - 1];
             let previous_marks = archive.read_segment(chain.timeline, previous_name)?.marks;
             let last_marked_index = previous_marks.last().map(|dated| dated.mark.index);
             if last_marked_index != Some(name.from.index) {

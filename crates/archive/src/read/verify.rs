@@ -5,7 +5,8 @@ use quorate_core::Stores;
 
 use super::search::{Goal, Route, Search, Start};
 use crate::{
-    Archive, Error, Fault, Name, Position, Replay, ReplayOptions, SegmentName, TimelineCatalog,
+    Archive, Error, Fault, Name, Position, Replay, ReplayOptions, Run, SegmentName, Timeline,
+    TimelineCatalog,
 };
 
 /// Result of a verification.
@@ -29,8 +30,8 @@ struct Verifier<'a> {
     search: Search,
     /// State of the last of these bases.
     loaded: Option<Replay>,
-    /// Segments that a replay has read.
-    replayed: BTreeSet<SegmentName>,
+    /// The last segment of each run that no replay has read.
+    unread: BTreeSet<SegmentName>,
 }
 
 /// Replays all chains of a timeline, and reads the objects that belong to none. Like a restore, it replays from no suspect base.
@@ -53,7 +54,7 @@ pub fn verify(
         result: Verified::default(),
         search,
         loaded: None,
-        replayed: BTreeSet::new(),
+        unread: catalog.runs.iter().map(Run::last).collect(),
     };
     verifier.result.problems = catalog.missing();
     for base in bases.into_iter().filter(|base| !base.is_suspect) {
@@ -63,9 +64,9 @@ pub fn verify(
         let end = verifier.replay_to(chain.end().position)?;
         verifier.result.hash = end.and_then(revision_and_hash);
     }
-    for (name, _) in &catalog.segments {
-        if !verifier.replayed.contains(name) {
-            verifier.record_damage(archive.read_segment(timeline, *name))?;
+    for run in &catalog.runs {
+        if verifier.unread.contains(&run.last()) {
+            verifier.check_run(timeline, run)?;
         }
     }
     // The remaining objects were not needed for a replay, so only their checksums are verified.
@@ -120,16 +121,32 @@ impl Verifier<'_> {
     fn replay_to(&mut self, position: Position) -> Result<Option<Replay>, Error> {
         let goal = Goal::at(position);
         let mut state = self.loaded.take();
-        let reached = self.search.run(&goal, |route: &Route| {
+        let reached = self.search.run(self.archive, &goal, |route: &Route| {
             let replay =
                 Replay::follow(self.archive, &mut state, route, goal.moment, self.options)?;
             self.result.entries += position.index - route.base.name.end.position.index;
-            self.replayed
-                .extend(route.segments.iter().map(|edge| edge.name));
+            for edge in &route.segments {
+                self.unread.remove(&edge.run.span);
+            }
             Ok(replay)
         });
         self.result.problems.append(&mut self.search.skipped);
         reached
+    }
+
+    /// Reads the segments of a run, and records those that are damaged or missing.
+    fn check_run(&mut self, timeline: Timeline, run: &Run) -> Result<(), Error> {
+        let segments = match run.unfold(self.archive, timeline) {
+            Err(error @ Error::MissingEntries { .. }) => {
+                self.result.problems.push(error);
+                return Ok(());
+            }
+            listed => listed?,
+        };
+        for segment in segments {
+            self.record_damage(self.archive.read_segment(timeline, segment.span))?;
+        }
+        Ok(())
     }
 
     /// Returns the value of a result. Records the error of an object as a problem and returns `None`. Passes any other error on.

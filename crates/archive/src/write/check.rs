@@ -95,25 +95,25 @@ impl Checks {
     /// remembered. Fails if a segment is damaged. Returns true if all sizes were already remembered.
     fn examine(&mut self, archive: &Archive, segments: &[Edge]) -> Result<bool, Error> {
         for edge in segments {
-            if let Some(&stored_bytes) = self.sizes.get(&edge.name)
-                && stored_bytes != edge.size_bytes
+            if let Some(&stored_bytes) = self.sizes.get(&edge.run.span)
+                && stored_bytes != edge.run.size_bytes
             {
-                return Err(Fault::of_size(edge.size_bytes, stored_bytes).of(&edge.path()));
+                return Err(Fault::of_size(edge.run.size_bytes, stored_bytes).of(&edge.path()));
             }
         }
         let newest = segments.iter().rev().take(SIZES_MAX);
-        let unknown = newest.filter(|edge| !self.sizes.contains_key(&edge.name));
+        let unknown = newest.filter(|edge| !self.sizes.contains_key(&edge.run.span));
         let newly_checked = archive.check_segments(unknown)?;
         for edge in &newly_checked {
-            self.add_size(edge.name, edge.size_bytes);
+            self.add_size(edge.run.span, edge.run.size_bytes);
         }
         // Each check also reads one segment in round-robin order, to find damage that leaves the size unchanged.
         let next = segments
             .iter()
-            .find(|edge| edge.name.end.position.index > self.read_index);
+            .find(|edge| edge.run.span.end.position.index > self.read_index);
         if let Some(edge) = next.or(segments.first()) {
-            archive.check(edge.timeline, Name::Segment(edge.name))?;
-            self.read_index = edge.name.end.position.index;
+            archive.check(edge.timeline, Name::Segment(edge.run.span))?;
+            self.read_index = edge.run.span.end.position.index;
         }
         Ok(newly_checked.is_empty())
     }
@@ -432,7 +432,8 @@ impl Check<'_> {
             let is_known = checks.examine(self.archive, &route.segments)?;
             Ok((is_known, route.segments.len()))
         };
-        let Some((is_known, count)) = search.run(&Goal::at(end.position), examine)? else {
+        let Some((is_known, count)) = search.run(self.archive, &Goal::at(end.position), examine)?
+        else {
             // No route reaches the end. Report a damaged segment if there was one, or else how far the chain reaches.
             if let Some(error) = search.skipped.into_iter().next() {
                 return Err(error);

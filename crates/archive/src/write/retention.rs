@@ -37,7 +37,14 @@ pub(super) fn expire(
     let Some(chains) = if_intact(chains)?.filter(is_one_history) else {
         return Ok(Expiry::Forked);
     };
-    let bases = || chains.iter().flat_map(|chain| &chain.bases);
+    let mut kept_bases = Vec::from_iter(
+        chains
+            .iter()
+            .rev()
+            .flat_map(|chain| chain.bases_backwards()),
+    );
+    kept_bases.reverse();
+    let bases = || kept_bases.iter();
     let is_older = |base: &BaseName, than: &BaseName, by_ms: u64| {
         base.end.time_ms.saturating_add(by_ms) <= than.end.time_ms
     };
@@ -56,35 +63,29 @@ pub(super) fn expire(
         return Ok(Expiry::Deleted(0));
     }
     let index = oldest_kept.end.position.index;
-    let expired: Vec<_> = all_names(&catalog)
-        .filter(|name| is_before(name, index))
-        .collect();
-    if !expired.is_empty() {
-        archive.check(timeline, Name::Base(*oldest_kept))?;
-        // The expiry marker is written first, so that readers ignore these objects instead of reporting some as
-        // missing.
-        let mark = Name::Oldest(index, archive.is_encrypted());
-        archive.put(&timeline.path(mark), &[], &[])?;
-        archive.delete(timeline, expired.iter().copied())?;
+    let expired = Vec::from_iter(other_names(&catalog).filter(|name| is_before(name, index)));
+    let mut spans = catalog.runs.iter().map(|run| Name::Segment(run.span));
+    let has_expired_segments =
+        catalog.has_expired_segments || spans.any(|span| is_before(&span, index));
+    if expired.is_empty() && !has_expired_segments {
+        return Ok(Expiry::Deleted(0));
     }
-    Ok(Expiry::Deleted(expired.len()))
+    archive.check(timeline, Name::Base(*oldest_kept))?;
+    // The expiry marker is written first, so that readers ignore these objects instead of reporting some as missing.
+    let mark = Name::Oldest(index, archive.is_encrypted());
+    archive.put(&timeline.path(mark), &[], &[])?;
+    let segments = archive.delete_segments(timeline, index)?;
+    archive.delete(timeline, expired.iter().copied())?;
+    Ok(Expiry::Deleted(segments + expired.len()))
 }
 
-/// Returns the names in a catalog, in the order in which they are deleted.
-fn all_names(catalog: &TimelineCatalog) -> impl Iterator<Item = Name> {
-    let segments = catalog
-        .segments
-        .iter()
-        .map(|(name, _)| Name::Segment(*name));
+/// Returns the names in a catalog that are no segments, in the order in which they are deleted.
+fn other_names(catalog: &TimelineCatalog) -> impl Iterator<Item = Name> {
     let bases = catalog.bases.iter().copied().map(Name::Base);
     let mark = catalog
         .oldest
         .map(|(index, is_encrypted)| Name::Oldest(index, is_encrypted));
     let expired = catalog.expired.iter().copied();
     let notes = catalog.notes.iter().copied().map(Name::Note);
-    segments
-        .chain(bases)
-        .chain(mark)
-        .chain(expired)
-        .chain(notes)
+    bases.chain(mark).chain(expired).chain(notes)
 }

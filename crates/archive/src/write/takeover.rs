@@ -152,7 +152,7 @@ fn read_tail(archive: &Archive, catalog: &TimelineCatalog) -> Result<Option<(Tai
     let tail = Tail {
         base,
         end: chain.end(),
-        log_bytes: chain.segments.iter().map(|(_, bytes)| bytes).sum(),
+        log_bytes: chain.runs_backwards().map(|run| run.size_bytes).sum(),
     };
     Ok(Some((tail, chain)))
 }

@@ -3,6 +3,7 @@
 
 mod cost;
 mod health;
+mod length;
 mod lineage;
 mod member;
 mod search;

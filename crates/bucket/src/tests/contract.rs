@@ -67,6 +67,10 @@ fn check_listings(store: &dyn Store) {
     ] {
         assert_eq!(list(store, "t/log", after).unwrap(), expected);
     }
+    let page = store.page("t/log", "a", 2).unwrap();
+    assert_eq!(page.objects, [("b +&=".to_owned(), 1), ("c".to_owned(), 2)]);
+    assert_eq!(page.next_after.as_deref(), Some("c"));
+    assert_eq!(store.page("t/log", "e", 2).unwrap().next_after, None);
     let mut dirs = store.dirs("").unwrap();
     dirs.sort();
     assert_eq!(dirs, ["t", "t2", "u", "v", "w"]);

@@ -84,8 +84,8 @@ impl Described<'_> {
         let last_segments = self
             .chains
             .iter()
-            .filter_map(|chain| chain.segments.last())
-            .map(|(name, _)| Name::Segment(*name));
+            .filter_map(|chain| chain.runs_backwards().next())
+            .map(|run| Name::Segment(run.last()));
         for name in bases.chain(last_segments) {
             let id = match archive.key_of(self.catalog.timeline, name) {
                 Ok(Some(id)) => id,
@@ -145,13 +145,16 @@ impl Described<'_> {
         if !standing.is_empty() {
             notes.push(&standing);
         }
-        if chain.bases[0].closes_gap() {
+        if chain.first_base.closes_gap() {
             notes.push("after a gap");
         }
         if is_forked {
             notes.push("one of several branches");
         }
-        if chain.bases.iter().any(|base| self.catalog.is_suspect(base)) {
+        if chain
+            .bases_backwards()
+            .any(|base| self.catalog.is_suspect(&base))
+        {
             notes.push("has a suspect base");
         }
         notes.join(", ")
@@ -161,7 +164,7 @@ impl Described<'_> {
     fn json(&self) -> Value {
         let moment = |at: Checkpoint| json!({"revision": at.revision, "unix_ms": at.time_ms});
         let range = |chain: &&Chain| {
-            let after_gap = chain.bases[0].closes_gap();
+            let after_gap = chain.first_base.closes_gap();
             json!({"from": moment(chain.start()), "to": moment(chain.end()), "after_gap": after_gap})
         };
         let catalog = self.catalog;
@@ -179,7 +182,7 @@ impl Described<'_> {
             "is_newest": self.standing == Standing::Newest,
             "ranges": Value::from_iter(self.chains.iter().map(range)),
             "bases": catalog.bases.len(),
-            "segments": catalog.segments.len(),
+            "segments": catalog.segment_count(),
             "bytes": catalog.size_bytes,
             "keys": Value::from_iter(self.keys.iter().map(|(id, _)| format!("{id:016x}"))),
             "rehearsed": rehearsed,
@@ -198,7 +201,7 @@ impl Described<'_> {
         let catalog = self.catalog;
         for chain in &self.chains {
             let (start, end) = (chain.start(), chain.end());
-            if chain.bases[0].closes_gap() {
+            if chain.first_base.closes_gap() {
                 line(
                     "gap:",
                     format!("closed by a base at revision {}", start.revision),
@@ -283,7 +286,7 @@ impl Described<'_> {
         }
         let size = humanized(catalog.size_bytes);
         let bases = catalog.bases.len();
-        let segments = catalog.segments.len();
+        let segments = catalog.segment_count();
         line(
             "size:",
             format!("{size} (bases: {bases}, segments: {segments})"),

@@ -9,7 +9,7 @@ use quorate_insight::status_error::LOST_FILES;
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
 
-use super::holdings::writes_in;
+use super::holdings::{Entries, writes_in};
 use super::host::{Host, Process, name_of};
 use super::{CheckResult, Run};
 use crate::check::Violation;
@@ -87,7 +87,8 @@ impl Run {
         let chosen = address_of(recommendation.member);
         let advice = format!("{remedy:?} for m{chosen}");
         self.note(&format!("the operator follows doctor: {advice}"));
-        let before = self.all_copies();
+        // A snapshot has no entry that its member does not know to be committed.
+        let before = self.all_copies(Entries::KnownAsCommitted);
         for outsider in recommendation.outsiders(&members) {
             self.save_snapshot(address_of(outsider));
         }
@@ -102,7 +103,7 @@ impl Run {
             Remedy::Survivor => self.recover_from(chosen),
             Remedy::Restore => self.restore_all(),
         }
-        let gone = &before - &self.all_copies();
+        let gone = &before - &self.all_copies(Entries::All);
         if !gone.is_empty() {
             let text = format!("{advice} destroys the writes {gone:?}");
             return Err(Violation::new("advice keeps acknowledged writes", text));
@@ -111,10 +112,10 @@ impl Run {
     }
 
     /// Returns the acknowledged writes that exist anywhere in the original cluster, or with its operator.
-    fn all_copies(&self) -> BTreeSet<u64> {
+    fn all_copies(&self, entries: Entries) -> BTreeSet<u64> {
         let mut writes = &self.shelf.writes & &self.acknowledged;
         for number in self.side_of(false) {
-            writes.extend(self.writes_on(number));
+            writes.extend(self.held_by(number, entries).all);
         }
         writes
     }

@@ -26,7 +26,7 @@ pub(super) enum Entries {
 /// The writes on a disk.
 #[derive(Default)]
 pub(super) struct Holdings {
-    all: BTreeSet<u64>,
+    pub(super) all: BTreeSet<u64>,
     /// Those in files that a member may not remove.
     kept: BTreeSet<u64>,
 }

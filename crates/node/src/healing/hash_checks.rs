@@ -2,6 +2,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
 use quorate_core::{Request, Submission, SubmitResult};
 use quorate_mvcc::CompactionHash;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
@@ -38,15 +39,21 @@ impl HashChecker {
         }
     }
 
-    /// Requests the key-value hash at `revision` from each other member. The hash is `None` if the request failed.
-    async fn hashes_of_others(&self, revision: i64) -> Vec<PeerHash> {
+    /// Requests the key-value hash at `revision` from all other members at once, within the `limit` if there is one. The hash is
+    /// `None` if the request failed.
+    async fn hashes_of_others(&self, revision: i64, limit: Option<Duration>) -> Vec<PeerHash> {
+        let ask = async |(id, urls)| match limit {
+            Some(limit) => (
+                id,
+                self.cluster
+                    .transport
+                    .hash_kv_of(urls, revision, limit)
+                    .await,
+            ),
+            None => (id, self.cluster.hash_of(id, revision).await),
+        };
         let mut hashes = Vec::new();
-        for (id, urls) in self.cluster.other_members() {
-            let request = self
-                .cluster
-                .transport
-                .hash_kv_of(urls, revision, self.cluster.timeout);
-            let answer = request.await;
+        for (id, answer) in join_all(self.cluster.other_members().into_iter().map(ask)).await {
             let is_warning_due =
                 self.unanswered
                     .record_answer("hash", id, answer.is_ok(), Instant::now());
@@ -73,10 +80,13 @@ impl HashChecker {
 
     /// Compares this member's key-value hash with those of the others once, and raises a CORRUPT alarm on a mismatch.
     async fn check_now(&self) {
-        let Some(before) = self.cluster.own_hash().await else {
+        // All members begin at once. A compaction between their passes would leave nothing to compare.
+        let revision = self.cluster.live.reader().current_revision();
+        let own = self.cluster.own_hash(revision);
+        let (Some(before), others) = tokio::join!(own, self.hashes_of_others(revision, None))
+        else {
             return;
         };
-        let others = self.hashes_of_others(before.hash_revision).await;
         // After this linearizable read, this member has all that the others had applied, so none may be ahead of
         // `after`.
         let read = self
@@ -87,7 +97,7 @@ impl HashChecker {
         if !matches!(read, SubmitResult::ReadReady) {
             return;
         }
-        let Some(after) = self.cluster.own_hash().await else {
+        let Some(after) = self.cluster.own_hash(0).await else {
             return;
         };
         if let Some(id) =
@@ -126,7 +136,9 @@ impl HashChecker {
         let mut count = 0;
         let newest_first = hashes.iter().rev();
         for hash in newest_first.take_while(|hash| hash.revision > checked_before) {
-            let others = self.hashes_of_others(hash.revision).await;
+            let others = self
+                .hashes_of_others(hash.revision, Some(self.cluster.timeout))
+                .await;
             if others.is_empty() {
                 continue;
             }
@@ -242,10 +254,12 @@ pub(crate) async fn check_at_start(checker: &HashChecker) -> Result<(), StartErr
     let own = checker.cluster.view.member_id();
     let timeout = GoDuration::from(checker.cluster.timeout);
     tracing::info!("local-member-id" = %own, %timeout, "starting initial corruption check");
-    let Some(hash) = checker.cluster.own_hash().await else {
+    let Some(hash) = checker.cluster.own_hash(0).await else {
         return Err(StartError::NoHash(own));
     };
-    let others = checker.hashes_of_others(hash.hash_revision).await;
+    // The member serves no clients meanwhile, so it waits no longer than etcd.
+    let limit = Some(checker.cluster.timeout);
+    let others = checker.hashes_of_others(hash.hash_revision, limit).await;
     let differs =
         |other: &HashKv| other.compact_revision == hash.compact_revision && other.hash != hash.hash;
     let differing_peer = others

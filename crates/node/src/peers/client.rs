@@ -64,13 +64,6 @@ impl ClusterClient {
         self.view.leader() == self.view.member_id()
     }
 
-    /// Computes this member's key-value hash at its newest revision, on the blocking pool. Returns `None` if that
-    /// fails.
-    pub(crate) async fn own_hash(&self) -> Option<quorate_mvcc::HashKv> {
-        let reader = self.live.reader();
-        self.pool.run(move || reader.hash_kv(0)).await.ok()?.ok()
-    }
-
     /// Proposes a request of this member itself, and waits until it is applied.
     pub(crate) async fn propose_as_root(
         &self,

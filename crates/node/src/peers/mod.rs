@@ -29,6 +29,7 @@ mod client;
 mod client_api;
 mod clock;
 mod handshakes;
+pub(crate) mod hashes;
 pub(crate) mod member_list_probe;
 pub(crate) mod message_handler;
 mod metrics;

@@ -220,7 +220,7 @@ impl RepairSource {
         let damaged = self.damaged_members().await;
         let hash = self
             .cluster
-            .own_hash()
+            .own_hash(0)
             .await
             .ok_or("it cannot read its own keys")?;
         let has_leader = self.cluster.view.leader().0 != 0;

@@ -16,7 +16,7 @@ use super::snapshot_guard::SnapshotGuard;
 use super::source::{Source, describe};
 use crate::config::ShadowOptions;
 
-/// Longest time for the next bytes of a snapshot.
+/// Longest time for the next bytes of a snapshot that has begun. Before that, the source may measure its whole database.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Largest part of a snapshot, in bytes.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
@@ -80,18 +80,15 @@ impl Download {
     async fn write(&mut self, source: &Source, copies: u64) -> Result<(), String> {
         let failed = |error: CallError| describe("the snapshot", &error);
         let unwritable = |error| format!("cannot write {}: {error}", self.path.display());
-        let stall_deadline = || Some(tokio::time::Instant::now() + STALL_TIMEOUT);
         let client = source.client().await?;
         let opened = client.server_stream("Maintenance/Snapshot", SnapshotRequest {}, None);
-        let opened = tokio::time::timeout(STALL_TIMEOUT, opened).await;
-        let mut parts = opened
-            .unwrap_or(Err(CallError::DeadlineExceeded))
-            .map_err(failed)?;
+        let mut parts = opened.await.map_err(failed)?;
+        let mut deadline = None;
         let file = self.disk.open_std(&self.path, OpenMode::CreateOrOpen);
         let file = file.map_err(unwritable)?;
         file.set_len(0).map_err(unwritable)?;
         let mut file = BufWriter::new(file);
-        while let Some(part) = with_deadline(stall_deadline(), parts.message())
+        while let Some(part) = with_deadline(deadline, parts.message())
             .await
             .map_err(failed)?
         {
@@ -106,6 +103,7 @@ impl Download {
                 self.begun = Some(Instant::now());
             }
             file.write_all(&blob).map_err(unwritable)?;
+            deadline = Some(tokio::time::Instant::now() + STALL_TIMEOUT);
         }
         file.flush().map_err(unwritable)
     }

@@ -1,5 +1,6 @@
 //! Reads the state of another member, chunk by chunk, while this one is stopped.
 use std::io::{self, Read};
+use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
 use quorate_proto::{ClusterId, MemberId};
@@ -7,8 +8,12 @@ use quorate_transport::{Error, PeerClient};
 use quorate_wal::Identity;
 
 use crate::data_dir::Fault;
-use crate::healing::repair::source::{CHUNK_TIMEOUT, OPEN_TIMEOUT, REPAIR_TOPIC, Request};
+use crate::healing::repair::source::{CHUNK_TIMEOUT, REPAIR_TOPIC, Request};
+use crate::peers::hashes::UNLIMITED;
 use crate::start::Asker;
+
+/// Time between two questions whether a source that compares hashes is still there.
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The rows of one source.
 pub(super) struct Rows<'a> {
@@ -48,18 +53,32 @@ impl<'a> Rows<'a> {
         Ok(rows)
     }
 
-    /// Sends a request to the source, and blocks until it responds. Opening a transfer gets a longer timeout, because
-    /// the source first compares its hash with the other voters.
+    /// Sends a request to the source, and blocks until it responds. Before it opens a transfer, the source may compare its hash with
+    /// the other voters. That may take as long as it responds to other requests.
     fn ask(&self, request: Request) -> Result<Bytes, Error> {
         let timeout = match request {
             Request::Chunk { .. } | Request::Damaged(_) => CHUNK_TIMEOUT,
-            _ => OPEN_TIMEOUT,
+            Request::Probe(_) | Request::Open(_) => UNLIMITED,
         };
         let body = request.encode();
         let call = self
             .client
             .exchange(self.urls, &self.sender, REPAIR_TOPIC, body, timeout);
-        self.asker.block_on(call)
+        self.asker.block_on(async {
+            tokio::select! {
+                response = call => response,
+                error = self.wait_for_silence() => Err(error),
+            }
+        })
+    }
+
+    async fn wait_for_silence(&self) -> Error {
+        loop {
+            tokio::time::sleep(PROBE_INTERVAL).await;
+            if let Err(error) = self.client.members(self.urls, CHUNK_TIMEOUT).await {
+                return error;
+            }
+        }
     }
 }
 

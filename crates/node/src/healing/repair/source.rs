@@ -20,9 +20,9 @@ use crate::storage::snapshot::SnapshotEncoder;
 use crate::tasks::{self, Workers};
 
 pub(crate) const REPAIR_TOPIC: &str = "repair";
-/// Longest time for the hashes of the voters, for the response that needs them, and for a chunk.
-const HASH_TIMEOUT: Duration = Duration::from_secs(100);
-pub(crate) const OPEN_TIMEOUT: Duration = Duration::from_secs(240);
+/// Time for which the hashes that a probe has compared also count for the transfer.
+const CONFIRMED_FOR: Duration = Duration::from_secs(60);
+/// Longest time for a chunk.
 pub(crate) const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time for which a stopped member counts as damaged after it has said so. A service manager starts it again within that.
 const DAMAGED_FOR: Duration = Duration::from_secs(600);
@@ -55,6 +55,8 @@ pub(crate) struct Transfers {
     current: Arc<Mutex<Option<Transfer>>>,
     /// Permit for a comparison of hashes, each of which reads all keys on all voters.
     comparing: Arc<Semaphore>,
+    /// The member for which the last comparison has succeeded, and the time of its end.
+    confirmed: Arc<parking_lot::Mutex<Option<(u64, Instant)>>>,
     /// Time at which each stopped member has last said that it is damaged.
     damaged: Arc<parking_lot::Mutex<BTreeMap<u64, Instant>>>,
 }
@@ -71,6 +73,7 @@ impl Default for Transfers {
         Self {
             current: Arc::default(),
             comparing: Arc::new(Semaphore::new(1)),
+            confirmed: Arc::default(),
             damaged: Arc::default(),
         }
     }
@@ -217,12 +220,11 @@ impl RepairSource {
             .try_acquire()
             .map_err(|_| "it is busy")?;
         self.check_current().await?;
+        let confirmed = self.transfers.confirmed.lock().take();
+        if confirmed.is_some_and(|(id, at)| id == repaired && at.elapsed() < CONFIRMED_FOR) {
+            return Ok(());
+        }
         let damaged = self.damaged_members().await;
-        let hash = self
-            .cluster
-            .own_hash(0)
-            .await
-            .ok_or("it cannot read its own keys")?;
         let has_leader = self.cluster.view.leader().0 != 0;
         // Without a leader, the quorum needs the damaged member's vote, so unreachable voters do not count either.
         let absent = if !has_leader && damaged.contains(&repaired) {
@@ -236,14 +238,20 @@ impl RepairSource {
         let voters = Vec::from_iter(members.iter().filter(is_counted));
         // For the revision of a compaction, members return the hash from before it. Revision 0 requests the current
         // hash.
-        let is_compacted = hash.hash_revision == hash.compact_revision;
-        let revision = if is_compacted { 0 } else { hash.hash_revision };
+        let reader = self.cluster.live.reader();
+        let newest = reader.current_revision();
+        let is_compacted = newest == reader.compact_revision();
+        let revision = if is_compacted { 0 } else { newest };
+        tracing::info!("remote-peer-id" = %MemberId(repaired), revision, "comparing hashes before a repair");
+        // All members begin at once. A compaction between their passes would leave nothing to compare.
         let mut requests = JoinSet::new();
         for voter in voters.iter().filter(|m| m.id != own && m.id != repaired) {
-            let transport = self.cluster.transport.clone();
-            let urls = self.cluster.addresses.urls_of(MemberId(voter.id));
-            requests.spawn(async move { transport.hash_kv_of(urls, revision, HASH_TIMEOUT).await });
+            let cluster = self.cluster.clone();
+            let id = MemberId(voter.id);
+            requests.spawn(async move { cluster.hash_of(id, revision).await });
         }
+        let hash = self.cluster.own_hash(revision).await;
+        let hash = hash.ok_or("it cannot read its own keys")?;
         let own_hash = (hash.compact_revision, hash.hash);
         let mut other_hashes = Vec::new();
         while !may_be_source(&own_hash, &other_hashes, voters.len()) {
@@ -255,6 +263,7 @@ impl RepairSource {
                 other_hashes.push((other.compact_revision, other.hash));
             }
         }
+        *self.transfers.confirmed.lock() = Some((repaired, Instant::now()));
         Ok(())
     }
 

@@ -12,10 +12,11 @@ use tokio::time::{Instant, sleep};
 
 use super::can_be_spared;
 use super::rules::is_dispensable;
-use super::source::{OPEN_TIMEOUT, REPAIR_TOPIC, Request};
+use super::source::{REPAIR_TOPIC, Request};
 use crate::config::Config;
 use crate::data_dir::{Fault, Repairs, SNAP_DIR, notes, store_sources};
 use crate::error::Failure;
+use crate::peers::hashes::UNLIMITED;
 use crate::peers::{ClusterClient, reports_of};
 use crate::queue::{Event, Report};
 use crate::tasks;
@@ -104,14 +105,16 @@ impl DamageWatch {
         let own = self.cluster.view.member_id();
         for voter in sources(&members, own) {
             let probe = Request::Probe(own.0).encode();
-            let response = self.cluster.transport.exchange(
-                MemberId(voter.id),
-                REPAIR_TOPIC,
-                probe,
-                OPEN_TIMEOUT,
-            );
-            if response.await.is_ok() {
-                return true;
+            let id = MemberId(voter.id);
+            let request = self
+                .cluster
+                .transport
+                .exchange(id, REPAIR_TOPIC, probe, UNLIMITED);
+            match self.cluster.while_connected(id, request).await {
+                Ok(_) => return true,
+                Err(error) => {
+                    tracing::warn!("remote-peer-id" = %id, %error, "cannot repair from this source");
+                }
             }
         }
         false

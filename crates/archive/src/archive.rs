@@ -41,7 +41,7 @@ pub struct ListingSizes {
 impl Default for ListingSizes {
     fn default() -> Self {
         Self {
-            page_names: 100_000,
+            page_names: 65_536,
             run_segments: 10_000,
         }
     }

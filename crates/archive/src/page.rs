@@ -35,14 +35,14 @@ impl PageBuilder {
     pub fn add(&mut self, name: &str, size_bytes: u64) {
         let is_last = self.first.peek().is_none_or(|(last, _)| **last < *name);
         self.is_in_order &= is_last;
-        if self.first.len() == self.count {
-            self.has_more = true;
-            if is_last {
-                return;
-            }
-            self.first.pop();
+        if self.first.len() < self.count {
+            return self.first.push((name.to_owned(), size_bytes));
         }
-        self.first.push((name.to_owned(), size_bytes));
+        self.has_more = true;
+        if !is_last && let Some(mut last) = self.first.peek_mut() {
+            name.clone_into(&mut last.0);
+            last.1 = size_bytes;
+        }
     }
 
     /// Returns true if the listing has been in order, and has passed the end of the page.

@@ -129,10 +129,13 @@ impl Store for Directory {
             Ok(())
         })?;
         let mut page = builder.finish();
-        for (name, _) in std::mem::take(&mut page.objects) {
-            let metadata = self.metadata(dir, &name)?;
-            page.objects.extend(metadata.map(|file| (name, file.len())));
+        for (name, size_bytes) in &mut page.objects {
+            match self.metadata(dir, name)? {
+                Some(file) => *size_bytes = file.len(),
+                None => name.clear(),
+            }
         }
+        page.objects.retain(|(name, _)| !name.is_empty());
         self.root.check()?;
         Ok(page)
     }

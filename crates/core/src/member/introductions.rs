@@ -93,7 +93,7 @@ struct Peer {
     suspended_until_ms: u64,
     /// The part of this member's data that it had at its last lineage summary.
     custody: Custody,
-    /// That summary in words.
+    /// Description of that summary.
     description: String,
 }
 

@@ -266,7 +266,7 @@ fn member_with_rejoin_does_not_serve_the_foreign_directory_at_its_path() {
 }
 
 #[test]
-fn intact_member_becomes_the_survivor_beside_members_without_files() {
+fn intact_member_becomes_the_survivor_among_members_without_files() {
     let mut site = Site::with_data(&[]);
     site.put(2, "before");
     site.take_volumes(&[0, 1], "moved");

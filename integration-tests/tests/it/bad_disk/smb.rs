@@ -96,7 +96,7 @@ fn start_finds_the_database_of_an_interrupted_replacement() {
 }
 
 #[test]
-fn refused_start_names_the_replacement_beside_an_empty_database() {
+fn refused_start_names_the_replacement_next_to_an_empty_database() {
     let setup = new_member(&["--snapshot-count=5"]);
     let mut server = setup.start().unwrap();
     for number in 0..20 {

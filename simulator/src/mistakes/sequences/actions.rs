@@ -1,4 +1,4 @@
-//! What an operator, a script or the network can do to a cluster of three. Members are named by their numbers.
+//! Actions of an operator, a script or the network on a cluster of three. Members are named by their numbers.
 use quorate_core::MemberChange;
 use quorate_disk::SimDisk;
 

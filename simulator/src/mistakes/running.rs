@@ -452,12 +452,12 @@ impl Run {
             let Some(leader) = leader.filter(|leader| self.differs(number, *leader)) else {
                 continue;
             };
-            if !self.may_mix {
-                let text = format!("m{number} follows m{leader}, and has other keys");
-                return Err(Violation::new("histories do not mix", text));
-            }
             let [own, its] = [number, leader].map(|n| self.hosts[&n].member().map(|m| m.lineage()));
             let why = format!("its state differs; it has {own:?}, and m{leader} has {its:?}");
+            if !self.may_mix {
+                let text = format!("m{number} follows m{leader}, and {why}");
+                return Err(Violation::new("histories do not mix", text));
+            }
             self.exit(number, LastFailure::Divergence, &why)?;
         }
         Ok(())

@@ -86,6 +86,7 @@ impl Run {
     fn perform(&mut self, number: u64, decision: &Decision, mut step: Step) -> CheckResult<bool> {
         let plan = decision.plan;
         self.check_plan(number, decision)?;
+        self.host(number).asks_for_replacement |= plan == Plan::GiveUpRepair;
         loop {
             step = match step {
                 Step::Poll => return Ok(true),

@@ -6,6 +6,7 @@ mod check;
 mod doctor;
 mod failover;
 mod joining;
+mod long_passes;
 mod mistakes;
 mod outsiders;
 mod rejoin;

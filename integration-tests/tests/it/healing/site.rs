@@ -40,6 +40,11 @@ impl Site {
         site
     }
 
+    pub(crate) fn with_variables(mut self, variables: &[(String, String)]) -> Self {
+        self.setups = self.setups.map(|setup| setup.with_variables(variables));
+        self
+    }
+
     pub(crate) fn endpoint(&self, n: usize) -> String {
         self.setups[n].endpoint()
     }

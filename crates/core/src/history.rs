@@ -534,6 +534,17 @@ impl Lineage {
             .any(|own| other.position_of(own).is_some())
     }
 
+    /// Returns true if both have an entry with the same index and term in different branches. Raft would take their logs for equal.
+    pub(crate) fn collides_with(&self, other: &Self) -> bool {
+        other.branches.iter().any(|its| {
+            let from = self.branches.partition_point(|own| own.last < its.first);
+            let mut overlapping = self.branches[from..]
+                .iter()
+                .take_while(|own| own.first <= its.last);
+            overlapping.any(|own| own.term == its.term && own.id != its.id)
+        })
+    }
+
     /// Returns true if the lineage began with a backup.
     #[must_use]
     pub fn is_restored(&self) -> bool {

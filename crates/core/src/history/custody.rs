@@ -16,7 +16,7 @@ pub struct OwnData<'a> {
 /// The part of a member's data that others are proven to have, from the least to the most.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Custody {
-    /// They have committed other entries.
+    /// They have committed other entries, which Raft cannot reconcile with the member's.
     Apart,
     /// They may lack committed entries.
     #[default]
@@ -34,11 +34,19 @@ impl OwnData<'_> {
         self.logged.is_some_and(|logged| logged.is_blank)
     }
 
+    /// Returns whether Raft may replicate between the member and a peer with this committed lineage; `None` if too little is known.
+    pub(crate) fn is_in_line_with(self, peer: &Lineage) -> Option<bool> {
+        match self.logged {
+            Some(logged) if logged.collides_with(peer) => Some(false),
+            _ => self.committed.is_in_line_with(peer),
+        }
+    }
+
     /// Returns the part of this data that the committed lineage of a peer contains.
     #[must_use]
     pub fn custody_of(self, peer: &Lineage) -> Custody {
         let is_contained = |own: &Lineage| own.relation_to(peer) == Relation::Contained;
-        match (self.committed.is_in_line_with(peer), self.logged) {
+        match (self.is_in_line_with(peer), self.logged) {
             _ if self.is_blank() => Custody::All,
             (Some(false), _) => Custody::Apart,
             (_, Some(logged)) if is_contained(logged) => Custody::All,
@@ -114,6 +122,18 @@ mod tests {
             ..own
         };
         assert_eq!(unreadable.custody_of(&lineage(1, 9)), Custody::Unproven);
+    }
+
+    #[test]
+    fn uncommitted_entries_are_apart_only_if_raft_cannot_tell_them_from_others() {
+        let own = OwnData {
+            committed: &Lineage::default(),
+            logged: Some(&lineage(1, 7)),
+        };
+        let mut other = lineage(2, 7);
+        assert_eq!(own.custody_of(&other), Custody::Apart);
+        other.branches[0].term += 1;
+        assert_eq!(own.custody_of(&other), Custody::Unproven);
     }
 
     #[test]

@@ -266,11 +266,12 @@ impl Member {
             return self.note_starting_peer(summary);
         }
         let has_grown = self.learn_from(summary);
-        let custody = self.judge_own_data(|own| own.custody_of(&summary.history));
+        let other = &summary.history;
+        let (is_in_line, custody) =
+            self.judge_own_data(|own| (own.is_in_line_with(other), own.custody_of(other)));
         let Some(state) = &mut self.introductions else {
             return;
         };
-        let is_in_line = state.lineage.is_in_line_with(&summary.history);
         let description = summary.describe(&state.lineage);
         let is_beyond = summary.is_beyond(&state.lineage);
         let Some(peer) = state.peer(id, members) else {
@@ -343,9 +344,9 @@ impl Member {
     }
 
     /// Calls `judge` with this member's data. Without a lineage, nothing is proven.
-    pub(super) fn judge_own_data(&self, judge: impl FnOnce(OwnData<'_>) -> Custody) -> Custody {
+    pub(super) fn judge_own_data<T: Default>(&self, judge: impl FnOnce(OwnData<'_>) -> T) -> T {
         let Some(state) = &self.introductions else {
-            return Custody::Unproven;
+            return T::default();
         };
         let mut logged = state.lineage.newest(self.thresholds.excerpt_branches);
         for entry in self.node.store().entries_between(logged.index, u64::MAX) {

@@ -45,7 +45,7 @@ fn member_without_writes_is_not_repaired_from_another_history() {
 /// Two writers store segments with the same entries and different times. `verify` must read both.
 #[test]
 fn damaged_twin_of_a_replayed_segment_is_named() {
-    assert_reaches(2_000_001_210_013, "twin of a replayed segment was damaged");
+    assert_reaches(2_000_001_210_147, "twin of a replayed segment was damaged");
 }
 
 #[test]

@@ -13,6 +13,10 @@ use crate::data_dir::{bootstrap, recovery};
 
 pub use self::join::JoinError;
 
+/// Warning of a member that exits because of a removal.
+pub(crate) const UNVERIFIED_REMOVAL: &str = "cannot verify that the cluster has all writes of this member; if another member was started \
+    with --force-new-cluster, keep this data directory, because it may have newer data";
+
 /// Reason why a node did not start.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]

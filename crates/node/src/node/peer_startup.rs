@@ -28,11 +28,10 @@ use crate::peers::member_list_probe::MemberListProbe;
 use crate::peers::message_handler::PeerMessageHandler;
 use crate::peers::reachability::wait_until_reached;
 use crate::peers::{
-    ClientApi, ClusterClient, ClusterClock, Handshakes, OwnReport, PeerAddresses, PeerCapabilities,
-    PeerConnections, UnansweredRequests,
+    ANSWER_TIMEOUT, ClientApi, ClusterClient, ClusterClock, Handshakes, OwnReport, PeerAddresses,
+    PeerCapabilities, PeerConnections, UnansweredRequests,
 };
 use crate::queue::{LocalClient, Queue};
-use crate::start::ANSWER_TIMEOUT;
 use crate::storage::snapshot::{NoSource, SnapshotEncoder, SnapshotReceiver};
 use crate::storage::warm_up::WarmUp;
 use crate::tasks::{self, Workers};

@@ -6,7 +6,7 @@ use quorate_core::MemberStatus;
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb::Member;
 
-use crate::healing::moves::Move;
+use super::moves::Move;
 
 /// Source of the URLs of other members. Cheap to clone.
 #[derive(Clone)]

@@ -23,6 +23,7 @@
 //! Quorate members exchange their release and capabilities once per connection (`capabilities.rs`). Like all extensions to etcd's protocol,
 //! this uses `/quorate/` paths, never the Raft log.
 mod addresses;
+mod answers;
 mod backup_report;
 pub(crate) mod capabilities;
 mod client;
@@ -33,6 +34,7 @@ pub(crate) mod hashes;
 pub(crate) mod member_list_probe;
 pub(crate) mod message_handler;
 mod metrics;
+pub(crate) mod moves;
 pub(crate) mod quotas;
 pub(crate) mod reachability;
 mod unanswered;
@@ -49,6 +51,8 @@ use quorate_proto::raftpb::{Message, MessageType};
 use crate::storage::snapshot::SnapshotEncoder;
 
 pub use addresses::PeerAddresses;
+pub(crate) use answers::{ANSWER_TIMEOUT, ask_member};
+pub use answers::{Answer, Reply, RunningCluster};
 pub(crate) use backup_report::{BACKUP_TOPIC, OwnReport};
 pub use capabilities::Capabilities;
 pub(crate) use capabilities::PeerCapabilities;

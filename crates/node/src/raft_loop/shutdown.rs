@@ -4,8 +4,7 @@ use quorate_core::FailureKind;
 use quorate_core::ReplySink;
 
 use super::RaftLoop;
-use crate::error::{ExitReason, Failure};
-use crate::start::UNVERIFIED_REMOVAL;
+use crate::error::{ExitReason, Failure, UNVERIFIED_REMOVAL};
 
 impl<O: ReplySink> RaftLoop<O> {
     /// Stops the member, the transport and the disk threads, and flushes the backend after a requested stop. Returns

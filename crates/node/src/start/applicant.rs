@@ -4,7 +4,7 @@ use quorate_proto::{ClusterId, MemberId, etcdserverpb as pb};
 
 use crate::data_dir::Note;
 use crate::healing::rejoin::Request;
-use crate::start::initial_cluster::RunningCluster;
+use crate::peers::{Reply, RunningCluster};
 
 /// Election timeouts in which the members of a running cluster contact one that they miss.
 pub(crate) const LISTEN_ELECTIONS: u64 = 2;
@@ -22,17 +22,6 @@ pub(super) struct Applicant {
     pub adds_itself: bool,
     /// Its election timeout in milliseconds.
     pub election_ms: u64,
-}
-
-/// Reply of another member to the request for its list.
-#[derive(Clone, Debug)]
-pub enum Reply {
-    /// There was none, or that member has not started although it has data.
-    Silent,
-    /// The member has not started either, and is empty.
-    NotStarted,
-    /// Its list, which may be outdated.
-    Members(RunningCluster),
 }
 
 /// A voter that can be asked.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use quorate_core::{LineageSummary, Thresholds};
+use quorate_core::Thresholds;
 use quorate_net::{Dialer, Listener, RuntimeThread, unix_time_ms};
 use quorate_proto::{ClusterId, MemberId};
 use quorate_tls::ClientTls;
@@ -17,12 +17,8 @@ use tokio::task::JoinSet;
 
 use super::{Answer, Inquiry};
 use crate::config::Config;
-use crate::peers::{HANDSHAKE_TOPIC, decode_summary, encode_summary};
-use crate::start::Reply;
-use crate::start::initial_cluster::RunningCluster;
+use crate::peers::{ANSWER_TIMEOUT, HANDSHAKE_TOPIC, ask_member, encode_summary};
 
-/// Longest time for an answer, and the time that a member with data gives the others before it starts anyway.
-pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) const SHORT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The connections of a member that starts.
@@ -174,54 +170,5 @@ impl<'a> Asker<'a> {
         });
         answers.sort_by(|a, b| a.urls.cmp(&b.urls));
         answers
-    }
-}
-
-/// Asks the member at `urls`, as [`ask`] does.
-pub(crate) async fn ask_member(
-    client: &PeerClient,
-    sender: quorate_transport::Config,
-    own_summary: Bytes,
-    urls: Vec<String>,
-    timeout: Duration,
-) -> Answer {
-    let (reply, summary) = ask(client, sender, own_summary, &urls, timeout).await;
-    Answer {
-        urls,
-        is_caller: false,
-        reply,
-        summary,
-    }
-}
-
-/// Requests one member's list, and then exchanges `own_summary` for its lineage summary. The list comes first, because
-/// a running member accepts the second request only with its cluster ID. The summary is `None` if the member sends
-/// none.
-async fn ask(
-    client: &PeerClient,
-    mut sender: quorate_transport::Config,
-    own_summary: Bytes,
-    urls: &[String],
-    timeout: Duration,
-) -> (Reply, Option<LineageSummary>) {
-    let reply = match client.members(urls, timeout).await {
-        Ok((cluster_id, members)) => {
-            sender.cluster_id = cluster_id;
-            Reply::Members(RunningCluster {
-                cluster_id,
-                members,
-            })
-        }
-        Err(error) if Newcomer::is_empty_in(&error) => return (Reply::NotStarted, None),
-        // A member that is starting and has data sends no list, but may send its lineage summary.
-        Err(error) if Newcomer::token_in(&error).is_some() => Reply::Silent,
-        Err(_) => return (Reply::Silent, None),
-    };
-    let handshake = client.exchange(urls, &sender, HANDSHAKE_TOPIC, own_summary, timeout);
-    match handshake.await {
-        Ok(body) => (reply, decode_summary(&body)),
-        Err(error) if error.is_unknown_topic() => (reply, None),
-        // Count it as silent. A list without a summary would mean that it runs etcd or an earlier release.
-        Err(_) => (Reply::Silent, None),
     }
 }

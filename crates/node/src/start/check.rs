@@ -7,7 +7,6 @@ use quorate_disk::{CopyOnWriteDisk, Disk, OpenMode, PinnedDisk};
 use quorate_net::unix_time_ms;
 use quorate_proto::{ClusterId, MemberId};
 
-use super::ask::ANSWER_TIMEOUT;
 use super::starter::lookup_time;
 use super::{Asker, Decision, Flags, LastFailure, Now, Plan, StartContext, StartMachine, Step};
 use crate::data_dir::bootstrap::{self, Start, etcd_files};
@@ -15,6 +14,7 @@ use crate::data_dir::options::bootstrap_options;
 use crate::data_dir::{Content, DataDir, Facts};
 use crate::error::StartError;
 use crate::extras::backup::OpenArchive;
+use crate::peers::ANSWER_TIMEOUT;
 use crate::start::applicant::LISTEN_ELECTIONS;
 use crate::start::{checks, initial_cluster};
 

@@ -10,7 +10,7 @@ use crate::config::{self, Config, InitialClusterConfig, PeerUrlsByName, url_text
 use crate::data_dir::bootstrap::{self, Start};
 use crate::data_dir::{DataCopy, Facts, Peer, SNAP_DIR};
 use crate::error::StartError;
-use crate::healing::moves::{Move, is_same};
+use crate::peers::moves::{Move, is_same};
 use crate::start::initial_cluster::new_cluster;
 
 /// Time for which a member looks for the source of a repair.

@@ -17,9 +17,10 @@ use crate::error::StartError;
 use crate::start::Asker;
 
 pub use crate::error::JoinError;
+pub use crate::peers::RunningCluster;
 pub(crate) use enrolment::enrol;
 pub use first_start::{FirstStart, Question, Response, Settings, Step};
-pub use running_cluster::{RunningCluster, SameAddresses};
+pub use running_cluster::SameAddresses;
 
 /// Returns the `Start` with which the member `name` founds a new cluster of the initial members.
 pub(crate) fn new_cluster(name: &str, initial: &InitialClusterConfig) -> Start {

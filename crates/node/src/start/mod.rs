@@ -39,13 +39,12 @@ mod step;
 mod survey;
 mod table;
 
-pub use applicant::{Reply, Voter};
-pub(crate) use ask::{ANSWER_TIMEOUT, Asker, ask_member};
+pub use applicant::Voter;
+pub(crate) use ask::Asker;
 pub use check::{Check, check};
 pub use flags::{FirstState, Flags};
 pub use machine::StartMachine;
 use planner::Planner;
-pub(crate) use planner::UNVERIFIED_REMOVAL;
 pub use planner::{Decision, Now, VoterReply};
 pub use rejoin::Admission;
 pub use repair::RepairError;
@@ -55,5 +54,6 @@ pub use situation::{
 };
 pub use starter::{Host, OpenedDir, StartContext, Starter, Stop};
 pub use step::{Inquiry, Step};
-pub use survey::Answer;
 pub use table::{Plan, Refusal, Row, decide, plans};
+
+pub use crate::peers::{Answer, Reply};

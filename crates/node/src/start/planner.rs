@@ -13,8 +13,9 @@ use super::{
 };
 use crate::data_dir::bootstrap::Start;
 use crate::data_dir::{Content, DataCopy, Facts, Fault, Forced, Note};
-use crate::healing::moves::is_same;
+use crate::error::UNVERIFIED_REMOVAL;
 use crate::healing::rejoin::Request;
+use crate::peers::moves::is_same;
 use crate::start::Voter;
 use crate::start::applicant::{LISTEN_ELECTIONS, Step};
 
@@ -39,10 +40,6 @@ const UNRECORDED_MOVE: &str = "the other members have not recorded their new pee
 
 const UNLISTED: &str =
     "the running cluster does not list this member; it will exit if it has been removed";
-
-/// Warning of a member that exits because of a removal.
-pub(crate) const UNVERIFIED_REMOVAL: &str = "cannot verify that the cluster has all writes of this member; if another member was started \
-    with --force-new-cluster, keep this data directory, because it may have newer data";
 
 /// The time of a decision, in milliseconds.
 #[derive(Clone, Copy, Debug)]

@@ -5,22 +5,7 @@ use quorate_proto::{ClusterId, MemberId, etcdserverpb as pb};
 use super::{Flags, HistoryMatch, Initial, Others};
 use crate::data_dir::bootstrap::{INITIAL_TERM, Start};
 use crate::data_dir::{DataCopy, Facts, Peer};
-use crate::peers::token_checksum;
-use crate::start::Reply;
-use crate::start::initial_cluster::RunningCluster;
-
-/// Answer of another member to one that starts.
-#[derive(Clone, Debug)]
-pub struct Answer {
-    /// Peer URLs at which it was asked.
-    pub urls: Vec<String>,
-    /// True if no flag or file names these, and it has called from there.
-    pub is_caller: bool,
-    /// Its list of members.
-    pub reply: Reply,
-    /// Its lineage summary, unless it is etcd, an earlier release, or has no copy.
-    pub summary: Option<LineageSummary>,
-}
+use crate::peers::{Answer, Reply, RunningCluster, token_checksum};
 
 /// The answers, beside the flags and the facts.
 #[derive(Clone, Copy)]
@@ -33,19 +18,6 @@ pub(super) struct Survey<'a> {
 }
 
 impl Answer {
-    fn list(&self) -> Option<&RunningCluster> {
-        match &self.reply {
-            Reply::Members(list) => Some(list),
-            Reply::Silent | Reply::NotStarted => None,
-        }
-    }
-
-    /// Returns its list of members, if it runs in this cluster.
-    #[must_use]
-    pub fn list_of(&self, cluster_id: u64) -> Option<&RunningCluster> {
-        self.list().filter(|list| list.cluster_id.0 == cluster_id)
-    }
-
     fn member(&self, id: u64) -> Option<&pb::Member> {
         self.list()?.members.iter().find(|m| m.id == id)
     }

@@ -1,10 +1,9 @@
-//! The move of a cluster to new addresses, with `--update-peer-urls`. `rules.rs` has the decisions.
+//! The move of a cluster to new addresses, with `--update-peer-urls`. `peers/moves.rs` has the decisions.
 //!
 //! 1. Each member asks the others at their listed and their stored URLs, and dials those that know it at its current address
 //!    (`search.rs`).
 //! 2. Members whose own stored URL is outdated replace the old URLs with ordinary member updates, also for members that are down.
 //! 3. Once its database has URLs that are all current, each member logs that the flag can be removed.
-mod rules;
 mod search;
 
 use std::sync::Arc;
@@ -14,12 +13,12 @@ use quorate_core::{MemberChange, Submission, SubmitResult};
 use quorate_proto::etcdserverpb::Member;
 use tokio::time::{sleep, timeout};
 
-pub(crate) use self::rules::is_same;
-pub use self::rules::{Finding, Move, Update};
 pub(crate) use self::search::Search;
 use crate::config::{Config, url_texts};
 use crate::data_dir::force_new_cluster::PLACEHOLDER_PEER_URL;
 use crate::peers::ClusterClient;
+use crate::peers::moves::is_same;
+pub use crate::peers::moves::{Finding, Move, Update};
 use crate::tasks;
 
 /// Rounds with a quorum after which a follower records URLs too. The leader may lack the flag, or have kept its address.

@@ -11,8 +11,7 @@ use quorate_proto::etcdserverpb::Member;
 use quorate_transport::PeerClient;
 
 use super::{Finding, Move};
-use crate::peers::{ClusterClient, Handshakes};
-use crate::start::{ANSWER_TIMEOUT, Answer, ask_member};
+use crate::peers::{ANSWER_TIMEOUT, Answer, ClusterClient, Handshakes, ask_member};
 
 /// Time between two questions for the same member.
 const PAUSE: Duration = Duration::from_millis(300);

@@ -1,22 +1,13 @@
 //! A running cluster, and the place of a member without data in it.
 use quorate_core::HasStarted as _;
+use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
-use quorate_proto::{ClusterId, MemberId};
 
-use super::JoinError;
+use super::{JoinError, RunningCluster};
 use crate::config::{InitialClusterConfig, Url};
 
 /// Compares two sorted lists of URLs by the addresses of their hosts. The error says how they differ.
 pub type SameAddresses<'a> = &'a dyn Fn(&[Url], &[Url]) -> Result<(), String>;
-
-/// Id and members of a running cluster, as one of its members reports them.
-#[derive(Clone, Debug, PartialEq)]
-pub struct RunningCluster {
-    /// Its id.
-    pub cluster_id: ClusterId,
-    /// Its members.
-    pub members: Vec<pb::Member>,
-}
 
 impl RunningCluster {
     /// Returns the id of the member `name` in the running cluster, matched by its peer URLs. Fails unless the running

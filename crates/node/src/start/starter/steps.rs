@@ -14,8 +14,9 @@ use crate::data_dir::reserve::plain_disk;
 use crate::data_dir::{Content, DataDir};
 use crate::error::{ExitReason, Failure, StartError};
 use crate::extras::backup;
+use crate::peers::ANSWER_TIMEOUT;
 use crate::report::metrics::{MeteredDisk, Metrics};
-use crate::start::ask::{ANSWER_TIMEOUT, SHORT_TIMEOUT};
+use crate::start::ask::SHORT_TIMEOUT;
 use crate::start::fetch::Rows;
 use crate::start::{
     Admission, Answer, Asker, Decision, FirstState, Inquiry, Plan, Reply, Step, Voter, checks,

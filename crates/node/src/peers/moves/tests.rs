@@ -1,7 +1,7 @@
 use quorate_proto::ClusterId;
 
 use super::*;
-use crate::start::initial_cluster::RunningCluster;
+use crate::peers::RunningCluster;
 
 const CLUSTER: u64 = 7;
 

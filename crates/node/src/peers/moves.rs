@@ -21,7 +21,7 @@ use quorate_core::LineageSummary;
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb::Member;
 
-use crate::start::{Answer, Reply};
+use super::{Answer, Reply};
 
 /// New peer URLs of a member.
 pub type Update = (MemberId, Vec<String>);

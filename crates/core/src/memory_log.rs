@@ -161,6 +161,11 @@ impl MemoryLog {
         })
     }
 
+    /// Returns the id of the entry before the first one kept.
+    pub(crate) fn base(&self) -> EntryId {
+        self.base
+    }
+
     pub(crate) fn set_hard_state(&mut self, hard_state: HardState) {
         self.hard_state = hard_state;
     }

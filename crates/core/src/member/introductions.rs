@@ -349,7 +349,10 @@ impl Member {
             return T::default();
         };
         let mut logged = state.lineage.newest(self.thresholds.excerpt_branches);
-        for entry in self.node.store().entries_between(logged.index, u64::MAX) {
+        let log = self.node.store();
+        // While a snapshot is installed, the log begins after the end of the lineage.
+        logged.skip_to(log.base().index, log.base().term);
+        for entry in log.entries_between(logged.index, u64::MAX) {
             logged.record(entry.into(), Moment::default);
         }
         judge(OwnData {

@@ -6,10 +6,12 @@ use quorate_core::{
 };
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
-use quorate_proto::raftpb::{ConfChange, Entry, EntryType, Message, MessageType};
+use quorate_proto::raftpb::{
+    ConfChange, ConfState, Entry, EntryType, Message, MessageType, Snapshot, SnapshotMetadata,
+};
 
 use crate::following::{LEADER, follower_with_options, from_leader};
-use crate::harness::{Harness, config};
+use crate::harness::{Harness, MEMBER, config};
 use crate::leading::{LeaderHarness, OTHER};
 
 /// Returns a history with one branch.
@@ -93,6 +95,49 @@ fn messages_pass_after_a_handshake_that_matches_or_is_unsupported() {
     let mut member = stranger(history(1, false));
     member.handle_introduction(MemberId(LEADER), Introduction::Untold);
     assert!(responds(&mut member));
+}
+
+#[test]
+fn entries_after_a_snapshot_that_is_being_installed_begin_no_branch() {
+    let mut member = stranger(history(1, false));
+    hear(&mut member, history(1, false));
+    let in_term_2 = |kind| Message {
+        term: Some(2),
+        ..from_leader(kind)
+    };
+    let metadata = SnapshotMetadata {
+        conf_state: Some(ConfState {
+            voters: vec![MEMBER, LEADER, OTHER],
+            ..ConfState::default()
+        }),
+        index: Some(9),
+        term: Some(2),
+    };
+    member.handle_messages(vec![Message {
+        snapshot: Some(Snapshot {
+            data: None,
+            metadata: Some(metadata),
+        }),
+        ..in_term_2(MessageType::MsgSnap)
+    }]);
+    member.handle_messages(vec![Message {
+        index: Some(9),
+        log_term: Some(2),
+        entries: vec![Entry {
+            index: Some(10),
+            data: Some(raw_put(LEADER)),
+            term: Some(2),
+            ..Entry::default()
+        }],
+        ..in_term_2(MessageType::MsgApp)
+    }]);
+    member.take_actions();
+
+    let branches =
+        r#"[{"id":1,"term":1,"first":1,"last":1},{"id":2,"term":2,"first":2,"last":10}]"#;
+    let text = format!(r#"{{"branches":{branches},"is_blank":false,"index":10,"term":2}}"#);
+    hear(&mut member, serde_json::from_str(&text).unwrap());
+    assert!(member.status().ignored_peers().is_empty());
 }
 
 #[test]

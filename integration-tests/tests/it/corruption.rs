@@ -546,6 +546,29 @@ fn periodic_corruption_check_raises_alarm_for_diverged_member() {
 }
 
 #[test]
+fn periodic_corruption_check_passes_after_compaction_at_revision_0() {
+    let _machine_share = share_machine();
+    let cluster = start_cluster(PERIODIC_CHECK);
+    let leader = cluster.wait_leader().unwrap();
+    fill(&cluster, leader, 3);
+    let _: CompactionResponse = cluster
+        .call(leader, "KV/Compact", physical_compaction(0))
+        .unwrap();
+    let count_checks = || {
+        cluster
+            .log(leader)
+            .matches("finished peer corruption check")
+            .count()
+    };
+    let earlier = count_checks();
+    eventually("two more checks", || match count_checks() >= earlier + 2 {
+        true => Ok(()),
+        false => Err(Failure::new("not yet")),
+    });
+    assert!(!cluster.log(leader).contains("hashes of members must match"));
+}
+
+#[test]
 fn compact_hash_check_raises_alarm_for_diverged_member() {
     let quorate = quorate();
     assert_check_finds_damage(vec![quorate], COMPACT_HASH_CHECK, compact);

@@ -97,9 +97,11 @@ impl HashChecker {
         if !matches!(read, SubmitResult::ReadReady) {
             return;
         }
-        let Some(after) = self.cluster.own_hash(0).await else {
+        let Some(mut after) = self.cluster.own_hash(0).await else {
             return;
         };
+        // After a compaction at revision 0, that is the stored hash, which has the compact revision from before it.
+        after.compact_revision = self.cluster.live.reader().compact_revision();
         if let Some(id) =
             find_corrupt_member(self.cluster.view.member_id(), &before, &after, &others)
         {

@@ -6,6 +6,7 @@ use bytes::{Buf as _, Bytes};
 use quorate_proto::{ClusterId, MemberId};
 use quorate_transport::{Error, PeerClient};
 use quorate_wal::Identity;
+use tokio::time::sleep;
 
 use crate::data_dir::Fault;
 use crate::healing::repair::source::{CHUNK_TIMEOUT, REPAIR_TOPIC, Request};
@@ -14,6 +15,8 @@ use crate::start::Asker;
 
 /// Time between two questions whether a source that compares hashes is still there.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+/// Time between two looks whether the process must stop.
+const STOP_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The rows of one source.
 pub(super) struct Rows<'a> {
@@ -21,6 +24,8 @@ pub(super) struct Rows<'a> {
     client: PeerClient,
     sender: quorate_transport::Config,
     urls: &'a [String],
+    /// Returns false once the process must stop.
+    goes_on: &'a mut dyn FnMut() -> bool,
     transfer: u64,
     next: u64,
     chunk: Bytes,
@@ -33,12 +38,14 @@ impl<'a> Rows<'a> {
         own: Identity,
         urls: &'a [String],
         fault: Fault,
+        goes_on: &'a mut dyn FnMut() -> bool,
     ) -> Result<Self, Error> {
         let mut rows = Self {
             asker,
             client: asker.client(asker.config.election_timeout()),
             sender: asker.sender(MemberId(own.member_id), ClusterId(own.cluster_id)),
             urls,
+            goes_on,
             transfer: 0,
             next: 0,
             chunk: Bytes::new(),
@@ -55,7 +62,7 @@ impl<'a> Rows<'a> {
 
     /// Sends a request to the source, and blocks until it responds. Before it opens a transfer, the source may compare its hash with
     /// the other voters. That may take as long as it responds to other requests.
-    fn ask(&self, request: Request) -> Result<Bytes, Error> {
+    fn ask(&mut self, request: Request) -> Result<Bytes, Error> {
         let timeout = match request {
             Request::Chunk { .. } | Request::Damaged(_) => CHUNK_TIMEOUT,
             Request::Probe(_) | Request::Open(_) => UNLIMITED,
@@ -64,21 +71,27 @@ impl<'a> Rows<'a> {
         let call = self
             .client
             .exchange(self.urls, &self.sender, REPAIR_TOPIC, body, timeout);
+        let silence = async {
+            loop {
+                sleep(PROBE_INTERVAL).await;
+                if let Err(error) = self.client.members(self.urls, CHUNK_TIMEOUT).await {
+                    return error;
+                }
+            }
+        };
+        let stop = async {
+            while (self.goes_on)() {
+                sleep(STOP_INTERVAL).await;
+            }
+        };
         self.asker.block_on(async {
             tokio::select! {
+                biased;
+                () = stop => Err(Error::TimedOut("this member is stopping")),
                 response = call => response,
-                error = self.wait_for_silence() => Err(error),
+                error = silence => Err(error),
             }
         })
-    }
-
-    async fn wait_for_silence(&self) -> Error {
-        loop {
-            tokio::time::sleep(PROBE_INTERVAL).await;
-            if let Err(error) = self.client.members(self.urls, CHUNK_TIMEOUT).await {
-                return error;
-            }
-        }
     }
 }
 

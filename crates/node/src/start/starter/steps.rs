@@ -129,8 +129,11 @@ impl Round<'_> {
     /// Replaces the database with the state of the decision's source, and logs a success.
     fn repair(&mut self, decision: &Decision) -> Step {
         let begun = Instant::now();
-        let fetch = |own, fault| Rows::open(&self.asker, own, &decision.source, fault);
-        let (step, result) = self.starter.machine.repair(&mut self.dir, decision, fetch);
+        let goes_on = &mut || self.host.announce(decision.plan, "");
+        let machine = &mut self.starter.machine;
+        let (step, result) = machine.repair(&mut self.dir, decision, |own, fault| {
+            Rows::open(&self.asker, own, &decision.source, fault, goes_on)
+        });
         if let Ok(index) = result {
             let old = self.dir.replaced_database();
             tracing::warn!(

@@ -9,6 +9,9 @@ use super::ClusterClient;
 
 /// Time limit of a request whose caller has another reason to end it.
 pub(crate) const UNLIMITED: Duration = Duration::from_secs(365 * 86_400);
+/// A peer whose disk hangs stays connected. It is given up after this time, and a second for each `SLOWEST_BYTES_PER_SECOND` of the database.
+const HUNG_AFTER: Duration = Duration::from_secs(3600);
+const SLOWEST_BYTES_PER_SECOND: u64 = 1 << 20;
 /// Time between two looks whether a peer is still connected, or has reached a revision.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -35,7 +38,7 @@ impl ClusterClient {
         }
     }
 
-    /// Waits for a `request` to a peer: for the time of any request, and then for as long as the peer stays connected.
+    /// Waits for a `request` to a peer: for the time of any request, and then for as long as the peer stays connected, unless it hangs.
     pub(crate) async fn while_connected<T>(
         &self,
         id: MemberId,
@@ -48,8 +51,11 @@ impl ClusterClient {
                 sleep(POLL_INTERVAL).await;
             }
         };
+        let size_bytes = self.live.backend().sizes().in_use_bytes;
+        let slowest_pass = Duration::from_secs(size_bytes / SLOWEST_BYTES_PER_SECOND);
         tokio::select! {
             result = request => result,
+            () = sleep(HUNG_AFTER + slowest_pass) => Err(Error::TimedOut("the peer does not finish its pass over the database")),
             () = disconnection => Err(Error::TimedOut("the peer is not connected")),
         }
     }

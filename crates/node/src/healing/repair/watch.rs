@@ -69,6 +69,12 @@ impl DamageWatch {
         stores.quota.limit_bytes().is_some_and(is_near) && stores.backend.damaged_page().is_some()
     }
 
+    async fn wait_until_outgrowing_quota(&self) {
+        while !self.is_outgrowing_quota() {
+            sleep(tasks::DAMAGE.period).await;
+        }
+    }
+
     /// Returns the conditions of the other voters that run, and the number of all voters.
     async fn running_voters(&self) -> (Vec<(MemberId, Condition)>, usize) {
         let members = self.cluster.view.members();
@@ -163,7 +169,11 @@ impl DamageWatch {
                 return self.cluster.queue.push(Event::Fatal(Failure::Read(why)));
             }
             // The search for a source may take minutes, so the cluster is checked again after it.
-            if self.has_source().await && self.can_be_spared().await {
+            let has_source = tokio::select! {
+                has_source = self.has_source() => has_source,
+                () = self.wait_until_outgrowing_quota() => false,
+            };
+            if has_source && self.can_be_spared().await {
                 return self
                     .cluster
                     .queue

@@ -42,6 +42,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const REQUESTS_MAX: usize = 16;
 /// Largest number of objects in one `DeleteObjects`.
 const DELETIONS_MAX: usize = 1_000;
+/// Ordered names after which a listing counts as ordered. Some servers list in any order, and a few names may be ordered by chance.
+const ORDER_PROOF_NAMES: usize = 1000;
 /// Largest number of characters of a cause in an error. It may be a server's text.
 const ERROR_CHARS_MAX: usize = 300;
 
@@ -146,8 +148,7 @@ impl S3 {
         if !prefix.is_empty() {
             prefix.push('/');
         }
-        let after = Path::from(after);
-        let mut listing = Listing::new(self.client()?, &prefix, after.as_ref(), groups);
+        let mut listing = Listing::new(self.client()?, &prefix, after, groups);
         let failed = |failure| self.failed("list", &prefix, &failure);
         while let Some(page) = self
             .run(CALL_TIMEOUT, listing.next_page())
@@ -212,7 +213,8 @@ impl Store for S3 {
         after: &str,
         visit: &mut dyn FnMut(&str, u64),
     ) -> Result<(), StoreError> {
-        self.visit(dir, after, false, &mut |name, size_bytes| {
+        let after = Path::from(after);
+        self.visit(dir, after.as_ref(), false, &mut |name, size_bytes| {
             visit(name, size_bytes);
             ControlFlow::Continue(())
         })
@@ -220,9 +222,11 @@ impl Store for S3 {
 
     fn page(&self, dir: &str, after: &str, count: usize) -> Result<Page, StoreError> {
         let mut page = PageBuilder::new(count);
+        let mut seen = 0;
         self.visit(dir, after, false, &mut |name, size_bytes| {
             page.add(name, size_bytes);
-            match page.is_complete() {
+            seen += 1;
+            match page.is_complete() && seen >= ORDER_PROOF_NAMES {
                 true => ControlFlow::Break(()),
                 false => ControlFlow::Continue(()),
             }

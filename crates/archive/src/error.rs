@@ -165,6 +165,7 @@ impl Error {
 pub(crate) fn if_intact<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
         Err(error) if error.is_of_object() => Ok(None),
+        Err(Error::MissingEntries { .. }) => Ok(None),
         result => result.map(Some),
     }
 }

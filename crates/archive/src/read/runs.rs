@@ -65,14 +65,16 @@ impl Run {
             return Ok(vec![*self]);
         }
         let from = self.span.from;
-        // A late object may have arrived among them, so they are followed from the end.
+        // A late object may have arrived among them, so only a path that connects both ends counts.
         let mut by_end = BTreeMap::new();
         for listed in archive.segments(timeline, from.index, self.count) {
             let segment = listed?;
             if segment.span.from.index >= self.last_from.index {
                 break;
             }
-            by_end.entry(segment.span.end.position).or_insert(segment);
+            if segment.span.from == from || by_end.contains_key(&segment.span.from) {
+                by_end.entry(segment.span.end.position).or_insert(segment);
+            }
         }
         let mut segments = Vec::new();
         let mut position = self.last_from;

@@ -96,7 +96,7 @@ impl Search {
         mut attempt: impl FnMut(&Route) -> Result<T, Error>,
     ) -> Result<Option<T>, Error> {
         let mut edges = self.runs.clone();
-        while let Some(route) = self.route(&mut edges, goal) {
+        while let Some(route) = self.find_route(archive, &mut edges, goal)? {
             let folded = route.segments.iter().filter(|edge| edge.run.count > 1);
             let folded = BTreeSet::from_iter(folded.map(Edge::key));
             if !folded.is_empty() {
@@ -124,6 +124,30 @@ impl Search {
         Ok(None)
     }
 
+    /// Returns the best route. If there is none, it looks inside runs for the positions to which nothing else leads. A timeline that
+    /// has lost its first base may begin there.
+    fn find_route(
+        &mut self,
+        archive: &Archive,
+        edges: &mut Vec<Edge>,
+        goal: &Goal,
+    ) -> Result<Option<Route>, Error> {
+        if let Some(route) = self.route(edges, goal) {
+            return Ok(Some(route));
+        }
+        let mut reached = BTreeSet::from_iter(edges.iter().map(|edge| edge.run.span.end.position));
+        reached.extend(self.bases.iter().map(|base| base.name.end.position));
+        let starts = edges.iter().map(|edge| edge.run.span.from);
+        let unreached = starts.filter(|start| !reached.contains(start));
+        let indexes = BTreeSet::from_iter(unreached.map(|start| start.index));
+        self.unfold(archive, edges, |edge| {
+            let SegmentName { from, end, .. } = edge.run.span;
+            let last_before_end = indexes.range(..end.position.index).next_back();
+            last_before_end.is_some_and(|index| *index > from.index)
+        })?;
+        Ok(self.route(edges, goal))
+    }
+
     /// Replaces the wanted runs among `edges` with their segments. A run fails if one of those has been deleted.
     fn unfold(
         &mut self,
@@ -131,7 +155,8 @@ impl Search {
         edges: &mut Vec<Edge>,
         is_wanted: impl Fn(&Edge) -> bool,
     ) -> Result<(), Error> {
-        let wanted = edges.extract_if(.., |edge| edge.run.count > 1 && is_wanted(edge));
+        let is_folded = |edge: &Edge| edge.run.count > 1 && !self.failed.contains(&edge.key());
+        let wanted = edges.extract_if(.., |edge| is_folded(edge) && is_wanted(edge));
         for edge in Vec::from_iter(wanted) {
             match edge.run.unfold(archive, edge.timeline) {
                 Ok(segments) => edges.extend(segments.into_iter().map(|run| Edge { run, ..edge })),
@@ -232,5 +257,54 @@ impl Moment {
             Self::Index(index) => end.position.index.cmp(&index),
             Self::Revision(revision) => end.revision.cmp(&revision),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::{Catalog, MemoryStore, TimelineId};
+
+    fn checkpoint(index: u64) -> Checkpoint {
+        Checkpoint {
+            position: Position { index, hash: index },
+            ..Checkpoint::default()
+        }
+    }
+
+    #[test]
+    fn timeline_without_a_base_continues_from_inside_a_run_of_another() {
+        let [first, second] = [1, 2].map(|id| Timeline {
+            cluster_id: 7,
+            id: TimelineId(id),
+        });
+        let store = Arc::new(MemoryStore::new(0));
+        let add =
+            |timeline: Timeline, name| store.objects().insert(timeline.path(name), "x".into());
+        let base = BaseName {
+            end: checkpoint(1),
+            previous: 0,
+            log_end: 0,
+            is_encrypted: false,
+        };
+        add(first, Name::Base(base));
+        for (timeline, indexes) in [(first, 1..6), (second, 3..9)] {
+            for index in indexes {
+                let segment = SegmentName {
+                    from: checkpoint(index).position,
+                    end: checkpoint(index + 1),
+                    is_encrypted: false,
+                };
+                add(timeline, Name::Segment(segment));
+            }
+        }
+        let archive = Archive::new(store, None);
+        let catalog = Catalog::load(&archive).unwrap();
+        let goal = Goal::at(checkpoint(9).position);
+        let mut search = Search::new(&catalog.timelines, second);
+        let length = search.run(&archive, &goal, |route| Ok(route.segments.len()));
+        assert_eq!(length.unwrap(), Some(8));
     }
 }

@@ -5,7 +5,7 @@
 //!
 //! | the peer | its messages | this member |
 //! |---|---|---|
-//! | is not introduced | are dropped, except the proposals of a peer that was introduced before | asks it, connected or not |
+//! | is not introduced | are dropped, except writes for this leader's term, and proposals if it was introduced before | asks it, connected or not |
 //! | is so far ahead that its excerpt cannot be compared | are treated as before | asks it for an earlier excerpt |
 //! | is in line, or too little is known | pass | takes no votes while its own log ends before the commit index of such a voter |
 //! | sends no lineage summary, or cannot be asked for [`PATIENCE_MS`] although it is connected | pass | |
@@ -434,8 +434,8 @@ impl Member {
     }
 
     /// Returns true if a message may go to raft. If its sender is not introduced or has another lineage, requests its
-    /// lineage summary and drops the message, except a proposal of a sender whose introduction is only being renewed.
-    /// Votes for this member are dropped while it lacks committed entries.
+    /// lineage summary and drops the message, except a write for this leader's term, and a proposal of a sender whose
+    /// introduction is only being renewed. Votes for this member are dropped while it lacks committed entries.
     pub(super) fn admit_by_lineage(&mut self, message: &Message) -> bool {
         use MessageType::{MsgPreVoteResp, MsgProp, MsgVoteResp};
         let from = message.from();
@@ -458,9 +458,9 @@ impl Member {
             return false;
         }
         // A proposal is not part of any lineage yet, and its sender would not repeat it for seconds.
-        let may_pass = message.r#type() == MsgProp && peer.was_admitted;
+        let was_admitted = peer.was_admitted;
         state.ask(from, now_ms, self.config.tick_ms);
-        may_pass
+        message.r#type() == MsgProp && (was_admitted || self.leads_in(message.term()))
     }
 
     /// Returns true if a voter has reported committed entries that this log lacks. This member must not be elected

@@ -1,8 +1,9 @@
 //! Reader of committed entries, which changes nothing and may run beside the writer.
 //!
 //! The files also hold entries that were overwritten, or that a received snapshot made void. So the reader first reads
-//! the record headers up to the end of the log, and notes where the last version of each entry lies. By raft's log
-//! matching, these versions are the committed ones if they lead up to an entry that is known to be committed.
+//! the record headers, and notes where the last version of each entry lies. By raft's log matching, these versions are
+//! the committed ones if they lead up to an entry that is known to be committed: the caller's, or the one that the header
+//! of the next segment names. So a search reads about one segment, however long the log is.
 //!
 //! | the writer meanwhile | the reader |
 //! |---|---|
@@ -71,7 +72,7 @@ impl LogReader {
     ///
     /// # Errors
     /// - [`Error::MissingEntries`]: the first entry was released or cannot be found, or a received snapshot has
-    ///   replaced it or a later one.
+    ///   replaced it. A snapshot that has replaced a later one may cause it too.
     /// - [`Error::Corrupt`], also if the log lacks `committed`; [`Error::Io`]; the errors of a bad segment header.
     pub fn read(
         &mut self,
@@ -160,8 +161,8 @@ impl LogReader {
         next.check_follows(path, position, next.next_index())
     }
 
-    /// Sets `runs` to the locations of the entries from `first` to `committed`, unless it already begins at `first`.
-    /// Scans the record headers to the end of the log, because a later record may overwrite an entry.
+    /// Sets `runs` to the locations of the entries from `first` to at most `committed`, unless it already begins at `first`.
+    /// Scans the record headers until no later record can overwrite that entry.
     fn locate(&mut self, first: u64, committed: LastCommitted) -> Result<(), Error> {
         if self.runs.front().is_some_and(|run| run.first == first) {
             return Ok(());
@@ -182,6 +183,13 @@ impl LogReader {
             // A damaged record ends the scan of a segment, and may hide an entry that overwrites others.
             if let Some((previous_path, previous_end)) = &last_scanned {
                 segment.check_follows(previous_path, *previous_end, search.next())?;
+                if search.end_at_commit(segment.commit()) {
+                    self.runs = search.runs;
+                    return Ok(());
+                }
+                if search.runs.is_empty() && segment.commit() >= first {
+                    return Err(missing(&self.dir, first, committed.index));
+                }
             }
             let start = match resume {
                 Some((_, position)) if position.sequence > start.sequence => continue,
@@ -290,10 +298,7 @@ impl Search<'_> {
             return;
         }
         // The entries from `index` on are overwritten.
-        while self.runs.pop_back_if(|run| run.first >= index).is_some() {}
-        if let Some(run) = self.runs.back_mut() {
-            run.last = run.last.min(index - 1);
-        }
+        self.drop_from(index);
         if index == self.next() {
             self.runs.push_back(Run {
                 path: path.to_owned(),
@@ -312,6 +317,23 @@ impl Search<'_> {
             return Ok(());
         }
         Err(missing(self.dir, self.first, mark.index))
+    }
+
+    /// Drops the entries after `commit`, and returns true, if the entry at that index has been found. `commit` is the commit index
+    /// at the end of the scanned records.
+    fn end_at_commit(&mut self, commit: u64) -> bool {
+        let is_found = (self.first..self.next()).contains(&commit);
+        if is_found {
+            self.drop_from(commit + 1);
+        }
+        is_found
+    }
+
+    fn drop_from(&mut self, index: u64) {
+        while self.runs.pop_back_if(|run| run.first >= index).is_some() {}
+        if let Some(run) = self.runs.back_mut() {
+            run.last = run.last.min(index - 1);
+        }
     }
 
     fn has(&self, index: u64, term: u64) -> bool {

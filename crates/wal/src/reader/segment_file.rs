@@ -99,6 +99,11 @@ impl SegmentFile {
         self.header.next_index
     }
 
+    /// Returns the commit index at the time when the segment was created.
+    pub(super) fn commit(&self) -> u64 {
+        self.header.hard_state.commit
+    }
+
     /// Returns the position before the first record.
     pub(super) fn start(&self) -> Position {
         Position {

@@ -1,4 +1,4 @@
-//! Opens a log: reads all segments, checks them and repairs the end.
+//! Opens a log: reads the segments that have entries after the snapshot mark, checks them and repairs the end.
 
 use crate::blocks::Blocks;
 use crate::fields::{Fields, all_zero, file_len, memory_len, used_len};
@@ -130,16 +130,21 @@ pub(crate) fn open(
             path: last_path.clone(),
         });
     }
-    let headers = read_segment_headers(disk, dir, &listing, expected)?;
-    let segments = map_segments(disk, headers)?;
+    let mut headers = read_segment_headers(disk, dir, &listing, expected)?;
+    let covered_count = count_covered(&headers);
+    let successors = headers.iter().skip(1).take(covered_count);
+    let last_indexes = successors.map(|(_, header, _)| header.next_index.saturating_sub(1));
+    let mut max_indexes = Vec::from_iter(last_indexes);
+    let segments = map_segments(disk, headers.split_off(covered_count))?;
     let mut reader = Reader::new(&segments);
     let scans = reader.read_all(dir)?;
     let (mut recovered, extent) = reader.finish(dir)?;
-    let mut segment_summaries = Vec::with_capacity(scans.len());
-    for ((sequence, path), scan) in listing.segments.iter().zip(&scans) {
-        segment_summaries.push((*sequence, path.clone(), scan.max_index));
+    max_indexes.extend(scans.iter().map(|scan| scan.max_index));
+    let mut segment_summaries = Vec::with_capacity(max_indexes.len());
+    for ((sequence, path), max_index) in listing.segments.iter().zip(max_indexes) {
+        segment_summaries.push((*sequence, path.clone(), max_index));
     }
-    let closed_segments = listing.segments.iter().rev().skip(1);
+    let closed_segments = listing.segments.iter().skip(covered_count).rev().skip(1);
     for (_, path) in closed_segments {
         sync_closed_segment(disk, path)?;
     }
@@ -167,6 +172,15 @@ pub(crate) fn open(
         chain: active_scan.chain,
         capacity,
     })
+}
+
+/// Returns the number of oldest segments that a snapshot covers. They are kept only for readers, and may be as large as the database.
+///
+/// The segment with the mark's own entry does not count: if the mark contradicts that entry, the later ones are void.
+fn count_covered(headers: &[(PathBuf, SegmentHeader, u32)]) -> usize {
+    let mark = headers.last().map_or(0, |(_, last, _)| last.snapshot.index);
+    let begins_before_mark = |(_, header, _): &(_, SegmentHeader, _)| header.next_index <= mark;
+    headers.iter().rposition(begins_before_mark).unwrap_or(0)
 }
 
 /// Reads and checks all segment headers, and returns each with its path and checksum. This happens before any record is

@@ -155,8 +155,8 @@ impl Wal {
         })
     }
 
-    /// Opens a log, truncates a torn tail and returns the content. The duration grows with the number of segments that were not
-    /// released.
+    /// Opens a log, truncates a torn tail and returns the content. Of the segments that a snapshot mark covers, it may read only
+    /// the headers.
     ///
     /// # Errors
     /// [`Error::NotFound`], [`Error::InUse`], [`Error::NotALog`], [`Error::NewerFormat`], [`Error::ForeignIdentity`],

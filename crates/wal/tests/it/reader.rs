@@ -5,7 +5,7 @@ use crate::harness::{
     segments, sim_disk,
 };
 use quorate_disk::{Disk, RealDisk, SimDisk};
-use quorate_wal::{Batch, Entry, Error, LastCommitted, LogReader, SnapshotMark, Wal};
+use quorate_wal::{Batch, Entry, Error, HardState, LastCommitted, LogReader, SnapshotMark, Wal};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::{Arc, mpsc};
@@ -50,6 +50,74 @@ fn read_all(
         }
         all.extend(read);
     }
+}
+
+/// Returns a log of many segments, in which each entry commits the one before it.
+fn long_log(disk: &SimDisk) -> Wal {
+    let mut wal = create(disk, &options(4096)).unwrap();
+    for entry in entries(1, 1..=200) {
+        let hard_state = HardState {
+            term: 1,
+            vote: 0,
+            commit: entry.index - 1,
+        };
+        let batch = Batch {
+            hard_state: Some(hard_state),
+            ..entries_batch(0, vec![entry])
+        };
+        let _synced = wal.append(&[batch]).unwrap();
+    }
+    wal
+}
+
+/// Destroys the records of the segment in the middle of the log.
+fn damage_middle(disk: &SimDisk) {
+    let paths = segments(disk);
+    let path = &paths[paths.len() / 2];
+    let mut bytes = disk.peek(path).unwrap();
+    bytes[128..].fill(7);
+    disk.poke(path, bytes).unwrap();
+}
+
+#[test]
+fn search_ends_at_the_first_segment_that_names_the_entry_as_committed() {
+    let disk = sim_disk(1);
+    let _wal = long_log(&disk);
+    assert_eq!(
+        read_all(&mut reader(&disk), 1, 200, 1).unwrap(),
+        entries(1, 1..=200)
+    );
+    damage_middle(&disk);
+    let committed = LastCommitted {
+        index: 200,
+        term: 1,
+    };
+    let read = reader(&disk).read(3..=3, 1, committed);
+    assert_eq!(read.unwrap(), entries(1, 3..=3));
+    assert!(matches!(
+        read_all(&mut reader(&disk), 1, 200, 1),
+        Err(Error::Corrupt(_))
+    ));
+}
+
+#[test]
+fn opening_passes_over_the_records_that_a_snapshot_covers_and_keeps_them() {
+    let disk = sim_disk(1);
+    let mut wal = long_log(&disk);
+    mark(&mut wal, 190, 1);
+    append(&mut wal, 1, 201..=220);
+    drop(wal);
+    damage_middle(&disk);
+    let (mut wal, recovered) = open(&disk, &options(4096)).unwrap();
+    assert_eq!(recovered.entries, entries(1, 191..=220));
+    wal.release_to(50).unwrap();
+    let committed = LastCommitted {
+        index: 220,
+        term: 1,
+    };
+    let read = |index| reader(&disk).read(index..=index, 1, committed);
+    assert_eq!(read(51).unwrap(), entries(1, 51..=51));
+    assert!(matches!(read(40), Err(Error::MissingEntries { .. })));
 }
 
 #[test]

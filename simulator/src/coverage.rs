@@ -81,7 +81,7 @@ pub const NAMES: &[&str] = &[
     "lease renewed in the last moment", "lease renewed by a clock that had stood still",
     "lease renewed at a leader that stood still", "leadership asked to move after a renewal",
     "lease compared with its checkpoint", "end of a lease compared with what was meant",
-    "time to live told", "question about a lease forwarded", "leases listed", "long list was built", "client found nobody",
+    "time to live told", "question about a lease forwarded", "leases listed", "long list was built", "follower got entries from the WAL", "log for a follower was damaged", "client found nobody",
     "linearizable read failed", "client gave up waiting", "request lost with its member",
     "whole state compared with the model", "logged in", "leadership asked to move", "leadership moved",
     "change of members asked for by a client", "downgrade asked for", "downgrade found possible", "downgrade began", "downgrade canceled", "downgrade complete", "member of an older version started", "older version gave way to the newer one",

@@ -44,9 +44,9 @@ pub struct MemoryBudgets {
     pub large_responses: usize,
     /// Entries that are not committed, and those of other members that wait for the raft loop.
     pub uncommitted: usize,
-    /// The log in memory while a snapshot is sent or installed.
+    /// The log in memory while a snapshot is installed.
     pub log: usize,
-    /// Applied entries that are kept for followers.
+    /// Applied entries that are kept for followers. Older ones are read from the WAL.
     pub catchup: usize,
     /// Messages on their way to one member, which share their memory with the log.
     pub peer_messages: usize,
@@ -84,7 +84,7 @@ impl MemoryBudgets {
             large_responses: share(8, 1_024),
             uncommitted: for_requests(share(8, 256)),
             log: for_requests(share(6, 1_024)),
-            catchup: share(32, 64),
+            catchup: share(32, 16),
             peer_messages: for_requests(share(16, 512)),
             unflushed: share(32, 256),
             cache: share(32, 32),

@@ -92,13 +92,12 @@ pub struct Bounds {
     pub backlog_bytes: usize,
     /// Maximum number of entries that are applied in one batch.
     pub backlog_entries: usize,
-    /// Size of the entries in memory above which the log is compacted despite snapshots and entries that are being sent, in bytes.
+    /// Maximum size of the entries that stay in memory because a follower needs them, in bytes.
     pub held_bytes: usize,
     /// Number of applied entries between compactions of the log in memory.
     pub trim_entries: u64,
-    /// Maximum size of the applied entries that stay in memory for followers that lag behind, in bytes.
-    /// [`Config::catchup_entries`] limits their number. If the database is larger than this, its size is the limit, up
-    /// to a quarter of `held_bytes`: a follower that needs a compacted entry gets the whole database instead.
+    /// Maximum size of the applied entries that stay in memory although no follower is known to need them, in bytes.
+    /// [`Config::catchup_entries`] limits their number.
     pub catchup_bytes: usize,
     /// The same limit for a cluster with one member, where no follower needs the entries.
     pub alone_bytes: usize,

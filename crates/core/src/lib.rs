@@ -249,7 +249,8 @@ pub use image::{bump_revision, import_copy};
 pub use lag_watchdog::{LAG_CHECK_MS, LagWatchdog};
 #[doc(hidden)]
 pub use member::{
-    Author, Introduction, LOSS_ADVICE, MemberOptions, Output, OwnRevision, SkippedRevisions,
+    Author, Introduction, LOSS_ADVICE, LogRead, LogReadJob, MemberOptions, Output, OwnRevision,
+    SkippedRevisions,
 };
 pub use member::{ListJob, Member, RecoveredLog, Stopwatch, update_snapshot_metadata};
 pub use message_validation::RejectReason;

@@ -9,6 +9,7 @@ use raft::eraftpb::{Entry, HardState, Message};
 
 use self::absences::Absences;
 use self::callers::Callers;
+use self::catch_up::CatchUp;
 use self::cluster_version::VersionMonitor;
 use self::conditions::PeerConditions;
 use self::data_loss::DataLossDetector;
@@ -19,7 +20,6 @@ use self::leader_priority::LeaderPriorities;
 use self::leadership::Leadership;
 use self::log_snapshots::LogSnapshots;
 use self::long_writes::LongWrites;
-use self::outgoing_snapshots::OutgoingSnapshots;
 use self::own_revisions::OwnRevisions;
 use self::pause_detection::PauseDetector;
 use self::peer_messages::LastRejection;
@@ -54,6 +54,7 @@ mod apply_conf_change;
 mod apply_wait;
 mod bound_writes;
 mod callers;
+mod catch_up;
 mod cluster_version;
 mod compaction;
 mod conditions;
@@ -99,6 +100,7 @@ mod suspension;
 mod timeouts;
 mod waiting_revocations;
 
+pub use catch_up::{LogRead, LogReadJob};
 pub use data_loss::ADVICE as LOSS_ADVICE;
 pub use introductions::Introduction;
 pub use lease_lists::ListJob;
@@ -163,7 +165,9 @@ pub struct Member {
     pending_removals: PendingRemovals,
     pending_syncs: PendingSyncs,
     received_snapshot: ReceivedSnapshot,
-    outgoing_snapshots: OutgoingSnapshots,
+    /// Followers to which a snapshot could not be sent. Raft does not know of it yet.
+    unsent_snapshots: Vec<u64>,
+    catch_up: CatchUp,
     /// Committed entries that are not applied yet. They wait for the next turn, a long write or the installation of a received
     /// snapshot, or until the commit of a removal is durable.
     backlog: VecDeque<Entry>,
@@ -299,7 +303,8 @@ impl Member {
             pending_removals: PendingRemovals::new(durable_commit),
             pending_syncs: PendingSyncs::new(voted),
             received_snapshot: ReceivedSnapshot::default(),
-            outgoing_snapshots: OutgoingSnapshots::default(),
+            unsent_snapshots: Vec::new(),
+            catch_up: CatchUp::default(),
             backlog: VecDeque::new(),
             waiting_revocations: WaitingRevocations::default(),
             long_writes: LongWrites::default(),
@@ -391,13 +396,19 @@ impl Member {
     }
 
     /// Returns the actions that arose since the last call. The release of WAL segments is limited to those that no open
-    /// feed needs any more.
+    /// feed and no follower needs any more.
     pub fn take_actions(&mut self) -> Actions {
         let mut actions = std::mem::take(&mut self.actions);
         // The same snapshot may have arrived again, and raft may have accepted it. Its files are then still needed.
         let unused = &mut actions.unused_images;
         unused.retain(|index| !self.is_snapshot_wanted(*index));
-        actions.release_log = self.feeds.hold_back(actions.release_log);
+        if actions.release_log.is_some() {
+            self.update_kept_entries();
+        }
+        let kept_after = self.catch_up.wal_kept_after();
+        actions.release_log = self.feeds.hold_back(actions.release_log, kept_after);
+        self.catch_up
+            .lose_wal_until(actions.release_log.unwrap_or(0));
         actions
     }
 
@@ -443,7 +454,7 @@ impl Member {
             self.transfer_when_damaged();
         }
         self.prefer_leader();
-        self.expire_outgoing_snapshots();
+        self.update_kept_entries();
         if !self.is_resuming() {
             self.expire_callers();
         }

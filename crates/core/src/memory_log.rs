@@ -1,8 +1,12 @@
 //! The tail of the raft log in memory, which implements raft's storage trait.
+mod retained;
+
 use std::collections::VecDeque;
 
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
+
+use self::retained::Retained;
 
 /// Tail of the log in memory: the entries after `base`, durable or not.
 ///
@@ -14,6 +18,8 @@ pub(crate) struct MemoryLog {
     /// **Invariant:** `entries[i].index == base.index + 1 + i`.
     entries: VecDeque<Entry>,
     entry_bytes: usize,
+    /// Earlier entries that followers can get from the WAL. **Invariant:** they end at `base`.
+    pub(crate) retained: Retained,
     hard_state: HardState,
     /// **Invariant:** ids ascend, as in etcd, because other members store this configuration and hash it.
     conf_state: ConfState,
@@ -23,6 +29,8 @@ pub(crate) struct MemoryLog {
 
 /// Size of an entry in addition to its data, in bytes.
 const ENTRY_OVERHEAD_BYTES: u64 = 24;
+/// The same in the write-ahead log, approximately.
+pub(crate) const STORED_OVERHEAD_BYTES: u64 = 64;
 
 /// Index and term of an entry, which identify it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,6 +40,13 @@ pub(crate) struct EntryId {
 }
 
 impl EntryId {
+    fn of(entry: &Entry) -> Self {
+        Self {
+            index: entry.index,
+            term: entry.term,
+        }
+    }
+
     /// Returns the snapshot mark for this position.
     pub(crate) fn to_snapshot_mark(self) -> quorate_wal::SnapshotMark {
         quorate_wal::SnapshotMark {
@@ -53,6 +68,7 @@ impl MemoryLog {
             base,
             entries: VecDeque::new(),
             entry_bytes: 0,
+            retained: Retained::new(base),
             hard_state,
             conf_state: sort_ids(conf_state),
             snapshot_at: None,
@@ -85,17 +101,15 @@ impl MemoryLog {
         }
     }
 
-    /// Removes the entries up to and including `index`. Does nothing if they are already removed.
+    /// Moves the entries up to and including `index` from memory to the retained ones. Does nothing if they are already removed.
     pub(crate) fn compact(&mut self, index: u64) {
         while self.base.index < index {
             let Some(entry) = self.entries.pop_front() else {
                 break;
             };
             self.entry_bytes -= entry.data.len();
-            self.base = EntryId {
-                index: entry.index,
-                term: entry.term,
-            };
+            self.base = EntryId::of(&entry);
+            self.retained.push(&entry);
         }
     }
 
@@ -118,6 +132,7 @@ impl MemoryLog {
     /// Clears the log and continues it after a received snapshot.
     pub(crate) fn reset(&mut self, base: EntryId, conf_state: ConfState) {
         self.base = base;
+        self.retained = Retained::new(base);
         self.entries.clear();
         self.entry_bytes = 0;
         self.set_conf_state(conf_state);
@@ -155,10 +170,19 @@ impl MemoryLog {
 
     /// Returns the index and term of the last entry, or those of the base if no entry is kept.
     pub(crate) fn last(&self) -> EntryId {
-        self.entries.back().map_or(self.base, |e| EntryId {
-            index: e.index,
-            term: e.term,
-        })
+        self.entries.back().map_or(self.base, EntryId::of)
+    }
+
+    /// Returns the size that the entries after an index have in the write-ahead log, approximately. Retained ones count too.
+    pub(crate) fn stored_bytes_after(&self, index: u64) -> u64 {
+        if index > self.base.index {
+            return self
+                .entries_between(index, u64::MAX)
+                .map(stored_bytes)
+                .sum();
+        }
+        let overhead_bytes = self.entries.len() as u64 * STORED_OVERHEAD_BYTES;
+        self.retained.bytes_after(index) + self.entry_bytes as u64 + overhead_bytes
     }
 
     /// Returns the id of the entry before the first one kept.
@@ -184,6 +208,24 @@ impl MemoryLog {
     }
 }
 
+fn stored_bytes(entry: &Entry) -> u64 {
+    entry.data.len() as u64 + STORED_OVERHEAD_BYTES
+}
+
+/// Returns as many of the first `entries` as fit into `limit` bytes. Raft needs at least one, however large it is.
+fn first_within<'a>(entries: impl Iterator<Item = &'a Entry>, limit: u64) -> Vec<Entry> {
+    let mut bytes = 0;
+    let mut first = Vec::new();
+    for entry in entries {
+        bytes += entry.data.len() as u64 + ENTRY_OVERHEAD_BYTES;
+        if bytes > limit && !first.is_empty() {
+            break;
+        }
+        first.push(entry.clone());
+    }
+    first
+}
+
 /// Sorts the member ids. Raft returns them in the order of a hash table, which depends on earlier member changes.
 fn sort_ids(mut conf_state: ConfState) -> ConfState {
     conf_state.voters.sort_unstable();
@@ -201,7 +243,8 @@ impl Storage for MemoryLog {
         ))
     }
 
-    /// Returns the entries in `low..high`, as many as fit into `max_size` bytes, but at least one.
+    /// Returns the entries in `low..high`, as many as fit into `max_size` bytes, but at least one. Retained entries are unavailable
+    /// until they have been read. Raft asks for those only on behalf of a follower.
     fn entries(
         &self,
         low: u64,
@@ -209,6 +252,13 @@ impl Storage for MemoryLog {
         max_size: impl Into<Option<u64>>,
         _context: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
+        let limit = max_size.into().unwrap_or(u64::MAX);
+        if self.retained.contains(low) {
+            let batch = self.retained.batch_from(low);
+            let batch = batch.ok_or(StorageError::LogTemporarilyUnavailable)?;
+            let wanted = batch.iter().take_while(|entry| entry.index < high);
+            return Ok(first_within(wanted, limit));
+        }
         if low <= self.base.index {
             return Err(raft::Error::Store(StorageError::Compacted));
         }
@@ -216,26 +266,13 @@ impl Storage for MemoryLog {
             high <= self.last().index + 1,
             "entries up to {high} asked of a log that ends earlier"
         );
-        let limit = max_size.into().unwrap_or(u64::MAX);
-        let mut bytes = 0;
-        let mut entries = Vec::new();
-        for entry in (low..high).filter_map(|index| self.entry(index)) {
-            bytes += entry.data.len() as u64 + ENTRY_OVERHEAD_BYTES;
-            // Raft needs at least one entry, however large it is.
-            if bytes > limit && !entries.is_empty() {
-                break;
-            }
-            entries.push(entry.clone());
-        }
-        Ok(entries)
+        let wanted = (low..high).filter_map(|index| self.entry(index));
+        Ok(first_within(wanted, limit))
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {
-        if index == self.base.index {
-            return Ok(self.base.term);
-        }
-        if index < self.base.index {
-            return Err(raft::Error::Store(StorageError::Compacted));
+        if index <= self.base.index {
+            return Ok(self.retained.term(index).ok_or(StorageError::Compacted)?);
         }
         self.entry(index)
             .map(|e| e.term)
@@ -243,7 +280,7 @@ impl Storage for MemoryLog {
     }
 
     fn first_index(&self) -> raft::Result<u64> {
-        Ok(self.base.index + 1)
+        Ok(self.retained.base().index + 1)
     }
 
     fn last_index(&self) -> raft::Result<u64> {
@@ -309,6 +346,8 @@ mod tests {
     fn compaction_keeps_term_before_first_entry() {
         let mut log = log(9);
         log.compact(7);
+        assert_eq!((log.first_kept(), log.first_index().unwrap()), (8, 4));
+        log.retained.drop_until(7);
         assert_eq!(log.first_index().unwrap(), 8);
         assert_eq!(log.term(7).unwrap(), 2);
         assert!(matches!(

@@ -40,6 +40,7 @@ pub struct MemberStatus {
     /// Commit index that a leader has told last. This member may lack its entries.
     leader_committed: AtomicU64,
     disk_room: AtomicU64,
+    free_space: AtomicU64,
     lagging: AtomicBool,
     damaged: AtomicBool,
     awaits_repair: AtomicBool,
@@ -109,6 +110,7 @@ impl MemberStatus {
             long_write: AtomicBool::new(false),
             leader_committed: AtomicU64::new(0),
             disk_room: AtomicU64::new(u64::MAX),
+            free_space: AtomicU64::new(u64::MAX),
             lagging: AtomicBool::new(false),
             damaged: AtomicBool::new(false),
             awaits_repair: AtomicBool::new(false),

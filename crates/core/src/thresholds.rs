@@ -7,9 +7,9 @@ pub struct Thresholds {
     pub short_list_items: usize,
     /// Maximum number of unfinished list jobs. Further requests for long lists are rejected with "too many requests".
     pub list_jobs: usize,
-    /// Maximum number of entries in the reply of a feed. At least 1.
+    /// Maximum number of entries in the reply of a feed, or in a read for a follower. At least 1.
     pub feed_entries: usize,
-    /// Size of data after which such a reply gets no further entry. At least 1.
+    /// Size of data after which such a reply or read gets no further entry. At least 1.
     pub feed_bytes: usize,
     /// Unflushed bytes from which the configured flush interval applies. Smaller flushes wait longer: each flush needs several
     /// disk syncs, which slow down the log, and the log already makes the data durable.
@@ -22,6 +22,8 @@ pub struct Thresholds {
     pub few_voters: usize,
     /// Number of branches in an excerpt of a lineage. At least 2.
     pub excerpt_branches: usize,
+    /// Size below which a database is sent so quickly that no more than the configured entries are kept for an absent follower.
+    pub small_database_bytes: u64,
 }
 
 impl Default for Thresholds {
@@ -36,6 +38,7 @@ impl Default for Thresholds {
             recent_digests: 65_536,
             few_voters: 64,
             excerpt_branches: 256,
+            small_database_bytes: 4 << 20,
         }
     }
 }

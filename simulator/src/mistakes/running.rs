@@ -245,6 +245,7 @@ impl Run {
 
     /// Carries out the actions of a member once. Returns true if that may lead to more.
     fn act(&mut self, number: u64) -> CheckResult<bool> {
+        let disk = self.host(number).machine.disk.clone();
         let Some(running) = self.host(number).machine.running.as_mut() else {
             return Ok(false);
         };
@@ -254,6 +255,7 @@ impl Run {
             key_index,
             long_write,
             list_job,
+            log_read,
             introductions,
             is_rejected,
             unstored_history,
@@ -264,7 +266,14 @@ impl Run {
         } = running.member.take_output();
         running.install = actions.install.map(|install| (install, key_index));
         running.is_history_unstored |= unstored_history.is_some();
+        running.log_read = log_read;
+        let read = running.read_log(&disk);
+        let has_read = read.is_some();
+        if let Some(read) = read {
+            running.member.handle_log_read(read);
+        }
         let is_busy = run_jobs(&mut running.member, long_write, list_job)
+            || has_read
             || !(actions.send.is_empty() && actions.persist.is_empty() && introductions.is_empty());
         let removed = actions.take_removed_peers();
         actions

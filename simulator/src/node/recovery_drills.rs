@@ -167,6 +167,8 @@ impl Machine {
                     key_index: _,
                     long_write,
                     list_job,
+                    // The member is alone.
+                    log_read: _,
                     introductions: _,
                     is_rejected: _,
                     unstored_history: _,

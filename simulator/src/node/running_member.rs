@@ -1,12 +1,14 @@
 //! Running member, with the work that the server's threads do for it.
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use quorate_backend::{DefragmentJob, FlushJob};
 use quorate_core::{
-    CurrentStores, ListJob, LongWriteJob, Member, MemberComparison, PeerChange, SnapshotInstall,
-    SnapshotToSave, Stores, Submission, Token,
+    CurrentStores, ListJob, LogRead, LogReadJob, LongWriteJob, Member, MemberComparison,
+    PeerChange, SnapshotInstall, SnapshotToSave, Stores, Submission, Token,
 };
 use quorate_disk::File;
+use quorate_disk::SimDisk;
 use quorate_mvcc::{
     CompactionJob, CompactionProgress, EventSignal, FileRead, KeyIndexBuilder, Reader, WatchHub,
 };
@@ -16,11 +18,11 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_server::bootstrap::SnapshotDir;
 use quorate_server::recovery;
 use quorate_snap::{Snapshot, SnapshotId, Snapshotter};
-use quorate_wal::{Batch, PrepareJob, PrepareStep, Synced, Wal};
+use quorate_wal::{Batch, LogReader, PrepareJob, PrepareStep, Synced, Wal};
 
 use super::incoming_snapshot::IncomingSnapshots;
-use super::machine_at;
 use super::snapshot_data::Batches;
+use super::{Machine, machine_at};
 
 /// Running member, and the state of its background work.
 pub(crate) struct RunningMember {
@@ -60,6 +62,8 @@ pub(crate) struct RunningMember {
     /// Result of a long write that the member does not have yet.
     pub(crate) long_write: Option<quorate_core::LongWriteResult>,
     pub(crate) list_jobs: VecDeque<ListJob>,
+    pub(crate) log_read: Option<LogReadJob>,
+    pub(crate) log_readers: BTreeMap<MemberId, LogReader>,
     pub(crate) segment_job: Option<PrepareJob>,
     pub(crate) install: Option<(SnapshotInstall, Option<KeyIndexBuilder>)>,
     /// True if the next tick stores the history.
@@ -119,6 +123,22 @@ impl RunningMember {
             self.released_index = self.released_index.max(index);
         }
         Ok(synced)
+    }
+
+    /// Runs the waiting read for a follower, like the server's thread `catch-up`.
+    pub(crate) fn read_log(&mut self, disk: &SimDisk) -> Option<LogRead> {
+        let job = self.log_read.take()?;
+        let new_reader = || LogReader::new(Arc::new(disk.clone()), &Machine::wal_dir());
+        let reader = self
+            .log_readers
+            .entry(job.follower)
+            .or_insert_with(new_reader);
+        let read = job.run(reader);
+        if matches!(read.entries, Err(quorate_wal::Error::Corrupt(_))) {
+            self.wal.cut();
+            self.member.force_snapshot();
+        }
+        Some(read)
     }
 
     /// Saves the oldest pending snapshot.
@@ -317,7 +337,7 @@ impl RunningMember {
     }
 }
 
-impl super::Machine {
+impl Machine {
     /// Finishes the background work before an orderly stop: writes all pending batches and flushes all applied entries.
     ///
     /// # Errors

@@ -193,6 +193,8 @@ impl Machine {
             has_released: false,
             long_write: None,
             list_jobs: Default::default(),
+            log_read: None,
+            log_readers: Default::default(),
             is_history_unstored: false,
             proposing_comparison: None,
             member,
@@ -267,6 +269,7 @@ impl Machine {
             small_flush_interval_ms: limits.small_flush_ms,
             turn_work: limits.turn_work,
             has_list_jobs: true,
+            reads_wal: true,
             stopwatch: Stopwatch::default(),
             thresholds: limits.thresholds,
         }

@@ -299,6 +299,7 @@ impl Limits {
             recent_digests: [32, 256, usual.recent_digests][below(3)],
             few_voters: [1, usual.few_voters][below(2)],
             excerpt_branches: 4,
+            small_database_bytes: 0,
         };
         self.export_rows = [1, 3, 50][below(3)];
         self.import_rows = [20, 200][below(2)];

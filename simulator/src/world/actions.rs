@@ -21,6 +21,7 @@ impl World {
                 key_index,
                 long_write,
                 list_job,
+                log_read,
                 introductions,
                 // This world has one cluster, so its members believe each rejection.
                 is_rejected: _,
@@ -47,6 +48,7 @@ impl World {
             self.run_actions_once(number, actions, long_write, writes_here);
             self.begin_handshakes(number, introductions);
             self.begin_list(number, list_job);
+            self.begin_log_read(number, log_read);
             if self.machines.get(&number).is_some_and(|m| !m.has_power()) {
                 return self.lose_power(number);
             }

@@ -124,6 +124,7 @@ fn event_code(event: &Event) -> (u64, u64, u64) {
         Event::Compact => (11, 0, 0),
         Event::LongWrite => (36, 0, 0),
         Event::List => (37, 0, 0),
+        Event::ReadLog => (39, 0, 0),
         Event::ReadFeed => (38, 0, 0),
         Event::Defragment => (12, 0, 0),
         Event::SaveSnapshot => (13, 0, 0),

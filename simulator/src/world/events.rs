@@ -169,6 +169,7 @@ impl World {
             Event::LongWrite => self.finish_long_write(number),
             Event::Compact => return self.compact(number),
             Event::List => self.finish_list(number),
+            Event::ReadLog => self.finish_log_read(number),
             Event::ReadFeed => self.read_feed(number),
             Event::Defragment => return self.defragment_step(number),
             Event::SaveSnapshot => {

@@ -35,6 +35,7 @@ mod introductions;
 mod leadership;
 mod lifecycle;
 mod limits;
+mod log_reads;
 mod lost_disks;
 mod member_lists;
 mod nemesis;
@@ -118,6 +119,7 @@ enum Event {
     Compact,
     LongWrite,
     List,
+    ReadLog,
     ReadFeed,
     Defragment,
     SaveSnapshot,

@@ -109,6 +109,7 @@ pub(super) fn format_event(event: &Event) -> String {
         Event::Flush => "flushes its database",
         Event::LongWrite => "finishes a long write",
         Event::Compact => "compacts some of its history",
+        Event::ReadLog => "reads its log for a follower",
         Event::List => "finishes a long list",
         Event::ReadFeed => "has its feed read",
         Event::Defragment => "defragments some of its database",

@@ -66,6 +66,7 @@ fn seeds_pass_all_checks_and_cover_basic_events() {
         "events were trimmed",
         "long write ended",
         "long list was built",
+        "follower got entries from the WAL",
         "author was reported",
         "feed read entries from before a snapshot",
         "quiet phase began with watchers behind",

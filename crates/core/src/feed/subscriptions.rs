@@ -5,9 +5,7 @@ use quorate_backend::Applied;
 
 use super::{FEEDS_MAX, FeedError, FeedId};
 use crate::digest;
-
-/// Size of an entry in the write-ahead log without its data, in bytes, approximately.
-const ENTRY_OVERHEAD_BYTES: u64 = 64;
+use crate::memory_log::STORED_OVERHEAD_BYTES;
 
 /// The open feeds.
 #[derive(Debug, Default)]
@@ -17,7 +15,7 @@ pub(crate) struct Subscriptions {
     /// Number of open feeds that have not ended.
     active: usize,
     history: FeedDigests,
-    /// Index up to which the member wants to release the log, if a feed has prevented that.
+    /// Index up to which the member wants to release the log, if a feed or a follower has prevented that.
     deferred_release: Option<u64>,
     /// Index up to which the log may be released, as of the last decision.
     released: u64,
@@ -143,7 +141,7 @@ impl Subscriptions {
     pub(crate) fn record(&mut self, applied: Applied, data_bytes: usize) {
         if self.is_active() {
             self.history
-                .push(applied, data_bytes as u64 + ENTRY_OVERHEAD_BYTES);
+                .push(applied, data_bytes as u64 + STORED_OVERHEAD_BYTES);
         }
     }
 
@@ -190,14 +188,16 @@ impl Subscriptions {
     /// Limits the release of WAL segments to what the active feeds no longer need. Returns the index up to which the WAL may
     /// be released now, or `None` if there is nothing new to release.
     ///
-    /// `wanted` is a new index up to which the member itself no longer needs the WAL. The part that feeds still need is
-    /// remembered, and released by later calls. Nothing is released after a stop, because the readers resume at the next start.
-    pub(crate) fn hold_back(&mut self, wanted: Option<u64>) -> Option<u64> {
+    /// `wanted` is a new index up to which the member itself no longer needs the WAL. Followers need it after `kept_after`. The part that
+    /// they or the feeds still need is remembered, and released by later calls. Nothing is released after a stop, because the readers
+    /// resume at the next start.
+    pub(crate) fn hold_back(&mut self, wanted: Option<u64>, kept_after: u64) -> Option<u64> {
         let target = wanted
             .or(self.deferred_release)
             .filter(|_| !self.is_stopped)?;
         let needed_after = self.active().map(|s| s.next - 1).min();
         let index = target.min(needed_after.unwrap_or(u64::MAX));
+        let index = index.min(kept_after);
         self.deferred_release = (index < target).then_some(target);
         let is_news = wanted.is_some() || index > self.released;
         self.released = index;

@@ -3,7 +3,6 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_proto::raftpb;
 use quorate_wal::{Batch, SnapshotMark};
-use raft::ProgressState;
 
 use super::Member;
 use super::pending_syncs::PendingSync;
@@ -11,9 +10,6 @@ use crate::ClusterMember;
 use crate::actions::{LogEvent, SnapshotToSave};
 use crate::raft_conversion::conf_state_from_raft;
 
-/// Divisor of [`Bounds::held_bytes`](crate::Bounds::held_bytes). The quotient is the maximum size of the log for
-/// followers that lag behind. The rest is for entries that are written while a snapshot is sent.
-const CATCHUP_DIVISOR: usize = 4;
 /// Divisor of the size of the kept log. The log may exceed its size by the quotient before it is compacted.
 const COMPACT_SLACK_DIVISOR: usize = 4;
 /// Divisor of the room on the disk. The quotient is the size of the entries that triggers a snapshot, unless it is
@@ -52,6 +48,11 @@ impl LogSnapshots {
             conf_index: 0,
             compacted_at: 0,
         }
+    }
+
+    /// Returns the index of the last snapshot.
+    pub(super) fn last_index(&self) -> u64 {
+        self.last_index
     }
 
     /// Adds the size of entries written to the log.
@@ -131,10 +132,11 @@ impl Member {
         });
     }
 
-    /// Makes a snapshot due at the applied index, so that the log's closed segments are released.
+    /// Makes a snapshot due at the applied index, so that the log's closed segments are released. They are not kept for followers.
     #[doc(hidden)]
     pub fn force_snapshot(&mut self) {
         self.log_snapshots.force(self.applied.index);
+        self.catch_up.lose_wal_until(self.applied.index);
     }
 
     /// Returns the size of the entries that the disk has room for. On a nearly full disk the log is kept short.
@@ -184,9 +186,7 @@ impl Member {
         self.version_monitor.clear_required(index);
     }
 
-    /// Removes entries from the log in memory that no follower should need any more, if enough were applied since the
-    /// last time or the log is too large. Keeps the entries after a snapshot that is being sent, and those that a
-    /// replicating follower still lacks, as far as the limits of memory allow.
+    /// Removes the older entries from the log in memory, if enough were applied since the last time or the log is too large.
     pub(super) fn compact_log(&mut self) {
         let is_due =
             self.applied.index >= self.log_snapshots.compacted_at + self.config.bounds.trim_entries;
@@ -197,66 +197,26 @@ impl Member {
             return;
         }
         self.log_snapshots.compacted_at = self.applied.index;
-        let point = self.default_compact_index().min(self.max_compact_index());
-        let point = self.spare_replicating_followers(point);
+        self.update_kept_entries();
+        let point = self.default_compact_index();
+        let point = point.min(self.catch_up.memory_kept_after());
         self.node.mut_store().compact(point);
+        self.trim_retained_entries();
     }
 
-    /// Returns the index up to which the log is compacted while no snapshot is being sent.
+    /// Returns the index up to which the log in memory exceeds its limits.
     pub(super) fn default_compact_index(&self) -> u64 {
         let log = self.node.store();
         let entries = self.config.catchup_entries;
         log.compact_point(self.applied.index, entries, self.catchup_bytes())
     }
 
-    /// Returns the index after which outgoing snapshots need the log. Returns `u64::MAX` if there are none, or if the
-    /// log exceeds `held_bytes`.
-    fn max_compact_index(&self) -> u64 {
-        if self.node.store().entry_bytes() > self.config.bounds.held_bytes {
-            return u64::MAX;
-        }
-        self.outgoing_snapshots.first_index().unwrap_or(u64::MAX)
-    }
-
-    /// Lowers the compaction index `point` to the last entry of the slowest follower that is replicating, within the
-    /// limits `catchup_entries` and `held_bytes`. Under large writes, even a healthy follower can lag by more bytes
-    /// than are normally kept, and it would then need a snapshot.
-    fn spare_replicating_followers(&self, point: u64) -> u64 {
-        if !self.is_leader() {
-            return point;
-        }
-        let replicating = self.node.raft.prs().iter().filter(|(id, progress)| {
-            **id != self.config.member_id.0 && progress.state == ProgressState::Replicate
-        });
-        let slowest = replicating.map(|(_, progress)| progress.matched).min();
-        let Some(matched) = slowest.filter(|matched| *matched < point) else {
-            return point;
-        };
-        let entries_max = self.config.catchup_entries;
-        let bytes_max = self.config.bounds.held_bytes;
-        let lowest_point =
-            self.node
-                .store()
-                .compact_point(self.applied.index, entries_max, bytes_max);
-        // A follower that is beyond these limits needs a snapshot anyway.
-        if matched >= lowest_point {
-            matched
-        } else {
-            point
-        }
-    }
-
-    /// Returns the maximum size of the entries kept for followers that lag behind, in bytes. A follower that needs an
-    /// older entry gets a snapshot, which costs as much as the database is large.
+    /// Returns the maximum size of the applied entries in memory, in bytes.
     fn catchup_bytes(&self) -> usize {
-        let bounds = &self.config.bounds;
-        if self.is_single_member() {
-            return bounds.alone_bytes;
+        match self.is_single_member() {
+            true => self.config.bounds.alone_bytes,
+            false => self.config.bounds.catchup_bytes,
         }
-        let database_bytes = self.stores.backend.sizes().in_use_bytes;
-        let database_bytes = usize::try_from(database_bytes).unwrap_or(usize::MAX);
-        let bytes_max = bounds.held_bytes / CATCHUP_DIVISOR;
-        database_bytes.min(bytes_max).max(bounds.catchup_bytes)
     }
 }
 

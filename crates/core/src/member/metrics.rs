@@ -84,8 +84,11 @@ impl Member {
             compactions,
             ("writes of the log", self.pending_syncs.len()),
             ("entries in the backlog", self.backlog.len()),
-            ("snapshots being sent", self.outgoing_snapshots.len()),
-            ("snapshots to be sent", self.outgoing_snapshots.unsent_len()),
+            (
+                "batches read for followers",
+                self.node.store().retained.batch_count(),
+            ),
+            ("snapshots to be sent", self.unsent_snapshots.len()),
         ]
     }
 

@@ -40,6 +40,8 @@ pub struct MemberOptions {
     pub turn_work: Option<usize>,
     /// True if long lists of leases and of their keys become jobs.
     pub has_list_jobs: bool,
+    /// True if jobs read the entries for lagging followers from the WAL. Otherwise these stay in memory.
+    pub reads_wal: bool,
     /// Clock for measurements.
     pub stopwatch: Stopwatch,
     /// Sizes that select a code path or end a step.
@@ -64,6 +66,7 @@ impl Default for MemberOptions {
             small_flush_interval_ms: 1_000,
             turn_work: None,
             has_list_jobs: false,
+            reads_wal: false,
             stopwatch: Stopwatch::default(),
             thresholds: Thresholds::default(),
         }
@@ -89,6 +92,7 @@ impl Member {
             small_flush_interval_ms,
             turn_work,
             has_list_jobs,
+            reads_wal,
             stopwatch,
             // The constructor has taken these.
             thresholds: _,
@@ -101,6 +105,7 @@ impl Member {
         self.quota_monitor.keeps_alarms = !disarms;
         self.flush.small_interval_ms = small_flush_interval_ms;
         self.callers.list_jobs.is_enabled = has_list_jobs;
+        self.catch_up.reads_wal = reads_wal;
         self.shared_status.set_read_replica(is_read_replica);
         if has_leader_in_headers {
             self.shared_status.enable_leader_in_headers();

@@ -56,7 +56,7 @@ impl Member {
                 || !self.is_introduced(message.to)
             {
                 if message.get_msg_type() == MessageType::MsgSnapshot {
-                    self.outgoing_snapshots.add_unsent(message.to);
+                    self.unsent_snapshots.push(message.to);
                 }
                 continue;
             }

@@ -2,7 +2,7 @@
 use quorate_mvcc::KeyIndexBuilder;
 use quorate_proto::MemberId;
 
-use super::{ListJob, Member, OwnRevision, SkippedRevisions};
+use super::{ListJob, LogReadJob, Member, OwnRevision, SkippedRevisions};
 use crate::{Actions, FeedError, FeedId, FeedReply, Lineage, LongWriteJob};
 
 /// Everything that a member hands to its driver after an input.
@@ -17,6 +17,8 @@ pub struct Output {
     pub long_write: Option<LongWriteJob>,
     /// Job to run on another thread. Report its result with [`Member::handle_listed`].
     pub list_job: Option<ListJob>,
+    /// Job to run on another thread. Report its result with [`Member::handle_log_read`].
+    pub log_read: Option<LogReadJob>,
     /// Peers to send [`Member::history_summary`] to. Report each result with [`Member::handle_introduction`].
     pub introductions: Vec<MemberId>,
     /// True if the member must exit, because it believes a claim that was passed to [`Member::handle_rejection`].
@@ -48,6 +50,7 @@ impl Member {
             actions,
             long_write: self.take_long_write(),
             list_job: self.callers.list_jobs.start_next(&self.stores.lessor),
+            log_read: self.take_log_read(),
             introductions: self.take_introductions(),
             is_rejected: std::mem::take(&mut self.pending_removals.is_rejected),
             unstored_history: self.take_unstored_lineage(),

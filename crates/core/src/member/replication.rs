@@ -425,7 +425,7 @@ impl Member {
         if let Some(position) = synced.install {
             self.start_install(position);
         }
-        for to in self.outgoing_snapshots.take_unsent() {
+        for to in std::mem::take(&mut self.unsent_snapshots) {
             self.node.report_snapshot(to, raft::SnapshotStatus::Failure);
         }
         if self.pending_removals.finish_sync(ticket) {

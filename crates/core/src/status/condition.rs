@@ -11,6 +11,16 @@ impl MemberStatus {
     /// Sets the free space of the disk in bytes. Without a call it is unlimited.
     pub fn set_disk_room(&self, bytes: u64) {
         self.disk_room.store(bytes, Relaxed);
+        self.set_free_space(bytes);
+    }
+
+    /// Sets the free space of a disk that is not guarded. It limits only the entries that are kept for followers.
+    pub fn set_free_space(&self, bytes: u64) {
+        self.free_space.store(bytes, Relaxed);
+    }
+
+    pub(crate) fn free_space(&self) -> u64 {
+        self.free_space.load(Relaxed)
     }
 
     /// Returns the bytes of the last [`set_disk_room`](Self::set_disk_room).

@@ -92,15 +92,14 @@ fn conf_state(leading: &LeaderHarness) -> Bytes {
     txn.get(Table::Meta, CONF_STATE_KEY).unwrap().unwrap()
 }
 
-/// A snapshot costs as much as the database is large, so the log may keep entries of up to that size.
+/// This member's driver reads nothing from the WAL.
 #[test]
-fn log_for_lagging_follower_may_grow_to_database_size() {
-    let kept_bytes = 40 * VALUE_BYTES;
+fn log_for_absent_follower_may_grow_to_the_memory_limit() {
     let mut leading = LeaderHarness::elected_with(Config {
         catchup_entries: 5_000,
         bounds: Bounds {
             catchup_bytes: VALUE_BYTES,
-            held_bytes: 4 * kept_bytes,
+            held_bytes: 40 * VALUE_BYTES,
             ..Bounds::default()
         },
         ..config()

@@ -113,6 +113,7 @@ pub(crate) fn member_options(
         small_flush_interval_ms: small_flush_interval_ms(config),
         turn_work: Some(TURN_WORK),
         has_list_jobs: true,
+        reads_wal: true,
         stopwatch: metrics::stopwatch(config),
         thresholds: Thresholds::default(),
     })
@@ -156,7 +157,12 @@ mod tests {
             panic!("the defaults are valid");
         };
         let budgets = MemoryBudgets::new(16 << 30, config.max_request_bytes);
-        assert_eq!(bounds(&config, &budgets), quorate_core::Bounds::default());
+        // Followers get older entries from the WAL.
+        let expected = quorate_core::Bounds {
+            catchup_bytes: 16 << 20,
+            ..Default::default()
+        };
+        assert_eq!(bounds(&config, &budgets), expected);
         let options = bootstrap_options(&config, &budgets, Start::Restart);
         // Only the cache of values grows with the memory.
         let backend = quorate_backend::Options {

@@ -50,6 +50,8 @@ pub(crate) enum Event {
     MemberReports(Vec<(MemberId, Option<Report>)>),
     /// A long list of leases or keys is complete.
     Listed(Box<(Token, quorate_core::SubmitResult)>),
+    /// Entries for a follower have been read from the WAL, or that has failed.
+    LogRead(Box<quorate_core::LogRead>),
     /// Member list of another member. It was requested after that member had contacted this one.
     MemberList {
         /// The member that sent the list.

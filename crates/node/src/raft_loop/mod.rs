@@ -325,6 +325,7 @@ impl<O: ReplySink> RaftLoop<O> {
             Event::Gone(id) => self.member.handle_peer_gone(id),
             Event::MemberVersions(versions) => self.member.handle_member_versions(&versions),
             Event::MemberReports(reports) => pass_reports(&mut self.member, reports),
+            Event::LogRead(read) => self.member.handle_log_read(*read),
             Event::Listed(listed) => {
                 let (token, result) = *listed;
                 self.member.handle_listed(token, result);

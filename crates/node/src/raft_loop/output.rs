@@ -22,6 +22,7 @@ impl<O: ReplySink> RaftLoop<O> {
                 key_index,
                 long_write,
                 list_job,
+                log_read,
                 introductions,
                 is_rejected,
                 unstored_history,
@@ -32,6 +33,9 @@ impl<O: ReplySink> RaftLoop<O> {
             } = self.member.take_output();
             if let Some(job) = list_job {
                 let _ = self.disk_threads.lists.send(job);
+            }
+            if let Some(job) = log_read {
+                let _ = self.disk_threads.log_reads.send(job);
             }
             match long_write {
                 // A pause has no work. It only passes through the queue, so that other input is handled first.

@@ -1,5 +1,6 @@
 //! Threads that access the disk: one for the log, one for the backend, one for long writes, one for slow background jobs, one for
-//! automatic defragmentations, and one that watches the paths, the free space and the memory. That for long lists starts with them.
+//! automatic defragmentations, and one that watches the paths, the free space and the memory. Those for long lists and for the
+//! entries of lagging followers start with them.
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
@@ -10,7 +11,7 @@ use lost_files::{FileWatch, PathCheck};
 use memory::MemoryWatch;
 use quorate_backend::FlushJob;
 use quorate_background::Throttle;
-use quorate_core::{Handles, ListJob, LongWriteJob, SnapshotToSave};
+use quorate_core::{Handles, ListJob, LogReadJob, LongWriteJob, SnapshotToSave};
 use quorate_disk::PinnedDisk;
 use quorate_mvcc::{CompactionJob, CompactionProgress};
 use quorate_snap::{Snapshot, SnapshotId, Snapshotter};
@@ -25,6 +26,7 @@ use crate::storage::wal_thread::{WalCommand, WalHandle, WalWriter, run_wal_threa
 use crate::tasks::{self, Workers};
 
 mod cache_trimmer;
+mod log_reads;
 mod memory;
 
 pub use cache_trimmer::CacheTrimmer;
@@ -65,6 +67,7 @@ pub(crate) struct DiskThreads {
     pub(crate) background_jobs: SyncSender<BackgroundJob>,
     pub(crate) long_writes: SyncSender<LongWriteJob>,
     pub(crate) lists: SyncSender<ListJob>,
+    pub(crate) log_reads: SyncSender<LogReadJob>,
     /// Dropping it stops the thread that watches the disks.
     disk_watch_guard: SyncSender<()>,
     threads: Workers,
@@ -89,8 +92,7 @@ pub(crate) struct DiskThreadOptions {
 }
 
 impl DiskThreads {
-    /// Starts the threads that the module doc lists. The one for defragmentations and the watch of the free space run
-    /// only if `options.extras` enables them.
+    /// Starts the threads that the module doc lists. The one for defragmentations runs only if `options.extras` enables it.
     ///
     /// # Errors
     /// Returns an error if the system cannot start a thread.
@@ -117,8 +119,8 @@ impl DiskThreads {
             // Remove the reserve files that an earlier run may have left.
             disk.release();
         }
-        let space = SpaceWatch::new(disk, handles.clone());
-        let space = options.extras.guards_disk.then_some(space);
+        let space = SpaceWatch::new(disk, handles.clone(), options.extras.guards_disk);
+        let log_reads = log_reads::start(&threads, options.disk.clone(), wal.dir(), queue.clone())?;
         let writer = WalWriter::new(wal, background_jobs.clone(), options.insight.clone());
         let (wal_handle, wal_commands, writer) = WalHandle::new(writer);
         let files = FileWatch {
@@ -170,6 +172,7 @@ impl DiskThreads {
         Ok(Self {
             long_writes: start_long_writes(&threads, queue.clone(), options.insight.clone())?,
             lists: start_lists(&threads, queue.clone())?,
+            log_reads,
             wal: wal_handle,
             backend,
             background_jobs,
@@ -185,24 +188,27 @@ impl DiskThreads {
         let _ = self.background_jobs.send(BackgroundJob::Stop);
         let _ = self.backend.send(BackendCommand::Stop);
         self.wal.send(WalCommand::Stop);
-        drop((self.disk_watch_guard, self.long_writes, self.lists));
+        drop((
+            self.disk_watch_guard,
+            self.long_writes,
+            self.lists,
+            self.log_reads,
+        ));
         self.threads.join();
     }
 }
 
-/// Checks the memory, the paths, and the free space if that is wanted, until the sender of `stop` is dropped.
+/// Checks the memory, the paths, and the free space, until the sender of `stop` is dropped.
 fn watch_host(
     mut memory: MemoryWatch,
     mut files: FileWatch,
-    mut space: Option<SpaceWatch>,
+    mut space: SpaceWatch,
     stop: &Receiver<()>,
 ) {
     loop {
         memory.check();
         files.check();
-        if let Some(space) = &mut space {
-            space.check();
-        }
+        space.check();
         if stop.recv_timeout(tasks::DISK_WATCH.period) != Err(RecvTimeoutError::Timeout) {
             return;
         }

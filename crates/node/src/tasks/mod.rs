@@ -56,6 +56,8 @@ pub(crate) const DISK_WATCH: Periodic = every(1_000, "disk-watch");
 pub(crate) const LONG_WRITE: Task = on_demand("long-write").handling_entries();
 /// Builds long lists of leases or keys. Lease renewals may wait for them, so they must not queue behind snapshots on the pool.
 pub(crate) const LISTS: Task = on_demand("lists");
+/// Reads entries from the WAL for followers that lag behind.
+pub(crate) const CATCH_UP: Task = on_demand("catch-up");
 
 // 3. The tokio runtime of the peer connections, and its tasks. They are cancelled together.
 

@@ -14,6 +14,7 @@ use crate::plan::{Faults, Limits, Plan};
 
 mod atlas;
 mod bound_writes;
+mod catch_up;
 mod clocks;
 mod crashes;
 mod failover;

@@ -25,26 +25,33 @@ enum Fullness {
 pub(super) struct SpaceWatch {
     disk: ReserveDisk,
     handles: Handles,
+    /// False with `--disk-guard=false`.
+    guards: bool,
     logged: Fullness,
 }
 
 impl SpaceWatch {
-    pub(super) fn new(disk: ReserveDisk, handles: Handles) -> Self {
+    pub(super) fn new(disk: ReserveDisk, handles: Handles, guards: bool) -> Self {
         Self {
             disk,
             handles,
+            guards,
             logged: Fullness::Roomy,
         }
     }
 
     /// Refills the reserves, publishes the free space of the fullest disk, and logs when it becomes low, full or
-    /// sufficient.
+    /// sufficient. Without the guard, it only publishes the free space.
     pub(super) fn check(&mut self) {
         let Self {
             disk,
             handles,
+            guards,
             logged,
         } = self;
+        if !*guards {
+            return handles.view.set_free_space(fullest(disk).0);
+        }
         disk.refill();
         let (free_bytes, dir) = fullest(disk);
         handles

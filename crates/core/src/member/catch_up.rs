@@ -1,0 +1,259 @@
+//! Entries for followers that lag behind the log in memory. The WAL keeps them, and jobs read them from there.
+//!
+//! | a member that needs the entries after an index | has them kept while |
+//! |---|---|
+//! | any | they are at most `--snapshot-catchup-entries`, or smaller than a database that is not small |
+//! | has been sent a snapshot, and has not caught up since | they are smaller than the database, or than [`Bounds::held_bytes`] |
+//!
+//! They never take more than a quarter of the free space. A member beyond these limits needs a snapshot, so nothing is kept for it.
+//!
+//! Followers keep entries too, because they may lead later. They assume that a connected member is current.
+//!
+//! [`Bounds::held_bytes`]: crate::Bounds::held_bytes
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use quorate_proto::MemberId;
+use quorate_wal::{LastCommitted, LogReader};
+use raft::Progress;
+
+use super::Member;
+use crate::raft_conversion::wal_entry_to_raft;
+
+/// Most unacknowledged messages to a follower that gets its entries from the WAL. They share no memory with the log.
+const READ_INFLIGHT_MESSAGES: usize = 32;
+/// Divisor of the free space. The quotient is the largest size of the kept entries.
+const FREE_SPACE_DIVISOR: u64 = 4;
+
+/// The entries that other members need.
+#[derive(Debug, Default)]
+pub(super) struct CatchUp {
+    /// True if the driver runs each [`LogReadJob`]. Otherwise the entries are kept in memory.
+    pub(super) reads_wal: bool,
+    needs: BTreeMap<u64, Need>,
+    /// Index up to which the WAL has been released, or may be damaged.
+    lost_until: u64,
+    /// Index after which entries are kept, if a member needs any.
+    kept_after: Option<u64>,
+    is_reading: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Need {
+    /// Index of the last entry that the member has, or is getting in a snapshot.
+    after: u64,
+    /// True from a snapshot until the member has caught up.
+    has_snapshot: bool,
+}
+
+/// A read of entries for a follower.
+#[derive(Debug)]
+pub struct LogReadJob {
+    /// The follower. Reads are fastest if each follower has a reader of its own.
+    pub follower: MemberId,
+    indexes: RangeInclusive<u64>,
+    bytes_max: usize,
+    committed: LastCommitted,
+}
+
+/// Result of a [`LogReadJob`].
+#[derive(Debug)]
+pub struct LogRead {
+    follower: MemberId,
+    first: u64,
+    /// The entries, or the reason why the follower needs a snapshot.
+    pub entries: Result<Vec<quorate_wal::Entry>, quorate_wal::Error>,
+}
+
+impl LogReadJob {
+    /// Reads the entries. The raft loop must not call it.
+    pub fn run(self, log: &mut LogReader) -> LogRead {
+        LogRead {
+            follower: self.follower,
+            first: *self.indexes.start(),
+            entries: log.read(self.indexes, self.bytes_max, self.committed),
+        }
+    }
+}
+
+impl CatchUp {
+    /// Returns the index after which the WAL must be kept.
+    pub(super) fn wal_kept_after(&self) -> u64 {
+        let kept_after = self.kept_after.filter(|_| self.reads_wal);
+        kept_after.unwrap_or(u64::MAX)
+    }
+
+    /// Returns the index after which the log in memory must be kept.
+    pub(super) fn memory_kept_after(&self) -> u64 {
+        let kept_after = self.kept_after.filter(|_| !self.reads_wal);
+        kept_after.unwrap_or(u64::MAX)
+    }
+
+    /// Records that the entries up to `index` can no longer be read from the WAL.
+    pub(super) fn lose_wal_until(&mut self, index: u64) {
+        if self.reads_wal {
+            self.lost_until = self.lost_until.max(index);
+        }
+    }
+
+    /// Records that a follower is sent the snapshot at `index`.
+    pub(super) fn note_snapshot(&mut self, follower: u64, index: u64) {
+        let need = Need {
+            after: index,
+            has_snapshot: true,
+        };
+        self.needs.insert(follower, need);
+    }
+}
+
+impl Member {
+    /// Decides which entries are kept for other members, and gives up the retained ones before them.
+    pub(super) fn update_kept_entries(&mut self) {
+        self.update_needs();
+        let needs = self.catch_up.needs.values();
+        let served = needs.filter(|need| self.can_serve(**need));
+        self.catch_up.kept_after = served.map(|need| need.after).min();
+        self.trim_retained_entries();
+    }
+
+    /// Gives up the retained entries that are not kept, and the batches that their followers have been sent.
+    pub(super) fn trim_retained_entries(&mut self) {
+        let mut next_indexes = BTreeMap::new();
+        if self.is_leader() {
+            let followers = self.node.raft.prs().iter();
+            next_indexes.extend(followers.map(|(id, progress)| (*id, progress.next_idx)));
+        }
+        let retained = &mut self.node.mut_store().retained;
+        retained.drop_until(self.catch_up.wal_kept_after());
+        retained.drop_batches(|follower| next_indexes.get(&follower).copied());
+        for (follower, next_index) in next_indexes {
+            let mut messages = self.config.bounds.inflight_messages;
+            if self.node.store().retained.contains(next_index) {
+                messages = messages.min(READ_INFLIGHT_MESSAGES);
+            }
+            self.node.raft.adjust_max_inflight_msgs(follower, messages);
+        }
+    }
+
+    fn update_needs(&mut self) {
+        let is_leader = self.is_leader();
+        let compact_index = self.default_compact_index();
+        let current_index = compact_index.max(self.log_snapshots.last_index());
+        let unknown = Need {
+            after: self.node.raft.raft_log.first_index() - 1,
+            has_snapshot: false,
+        };
+        let members = self.node.raft.prs();
+        let needs = &mut self.catch_up.needs;
+        needs.retain(|id, _| members.get(*id).is_some());
+        let others = members
+            .iter()
+            .filter(|(id, _)| **id != self.config.member_id.0);
+        for (id, progress) in others {
+            let reached = match is_leader {
+                true => progress.matched,
+                false if self.active_peers.is_active(MemberId(*id)) => current_index,
+                false => 0,
+            };
+            let need = needs.entry(*id).or_insert(unknown);
+            if reached >= need.after {
+                need.after = reached;
+                need.has_snapshot &= reached < compact_index;
+            }
+        }
+    }
+
+    /// Returns true if the log has the entries that a member needs, and they are within the limits.
+    fn can_serve(&self, need: Need) -> bool {
+        let first_index = self.node.raft.raft_log.first_index();
+        if need.after + 1 < first_index || need.after < self.catch_up.lost_until {
+            return false;
+        }
+        let held_bytes = self.config.bounds.held_bytes as u64;
+        let room_bytes = match self.catch_up.reads_wal {
+            true => self.shared_status.free_space() / FREE_SPACE_DIVISOR,
+            false => held_bytes,
+        };
+        let database_bytes = self.stores.backend.sizes().in_use_bytes;
+        let worth_bytes = match need.has_snapshot {
+            true => database_bytes.max(held_bytes),
+            false if database_bytes < self.thresholds.small_database_bytes => 0,
+            false => database_bytes,
+        };
+        let bytes = self.node.store().stored_bytes_after(need.after);
+        let count = self.applied.index.saturating_sub(need.after);
+        bytes <= room_bytes && (count <= self.config.catchup_entries || bytes <= worth_bytes)
+    }
+
+    /// Returns the next read for the follower that is nearest to catching up, unless one is under way.
+    pub(super) fn take_log_read(&mut self) -> Option<LogReadJob> {
+        let log = self.node.store();
+        if log.retained.is_empty() || self.catch_up.is_reading || !self.is_leader() {
+            return None;
+        }
+        let waits = |progress: &Progress| {
+            let is_unread = log.retained.batch_from(progress.next_idx).is_none();
+            let is_ready = progress.recent_active && !progress.is_paused();
+            is_ready && is_unread && log.retained.contains(progress.next_idx)
+        };
+        let waiting = self
+            .node
+            .raft
+            .prs()
+            .iter()
+            .filter(|(_, progress)| waits(progress));
+        let (first, follower) = waiting
+            .map(|(id, progress)| (progress.next_idx, *id))
+            .max()?;
+        let last = first + (self.thresholds.feed_entries as u64 - 1);
+        self.catch_up.is_reading = true;
+        Some(LogReadJob {
+            follower: MemberId(follower),
+            indexes: first..=last.min(log.base().index),
+            bytes_max: self.thresholds.feed_bytes,
+            committed: LastCommitted {
+                index: self.applied.index,
+                term: self.applied.term,
+            },
+        })
+    }
+
+    /// Sends the entries that a [`LogReadJob`] has read. If it has failed, gives up the retained entries, so that the follower gets a
+    /// snapshot.
+    #[doc(hidden)]
+    pub fn handle_log_read(&mut self, read: LogRead) {
+        self.catch_up.is_reading = false;
+        let follower = read.follower.0;
+        let retained = &mut self.node.mut_store().retained;
+        let has_its_term = |entry: &quorate_wal::Entry| {
+            let term = retained.term(entry.index);
+            term.is_none_or(|term| term == entry.term)
+        };
+        match read.entries {
+            // They have been given up since the request.
+            _ if !retained.contains(read.first) => {}
+            Ok(entries) if entries.iter().all(has_its_term) => {
+                let batch = entries.into_iter().map(wal_entry_to_raft).collect();
+                retained.set_batch(follower, batch);
+            }
+            _ => retained.drop_until(u64::MAX),
+        }
+        if !self.has_failed() && !self.is_suspended() {
+            self.send_read_entries(follower);
+            self.process_ready();
+        }
+    }
+
+    /// Sends entries to a follower for as long as it takes them, and they are retained and have been read.
+    fn send_read_entries(&mut self, follower: u64) {
+        while self.is_leader()
+            && let Some(progress) = self.node.raft.prs().get(follower)
+            && !progress.is_paused()
+            && let retained = &self.node.store().retained
+            && retained.contains(progress.next_idx)
+            && retained.batch_from(progress.next_idx).is_some()
+        {
+            self.node.raft.send_append(follower);
+        }
+    }
+}

@@ -13,7 +13,7 @@ pub struct Thresholds {
     pub scan_step_rows: usize,
     /// Unused bytes in chunks that never cause a relocation.
     pub unused_bytes_min: u64,
-    /// Bytes of values after which a relocation commits. Each commit also writes redb's map of free pages.
+    /// Bytes of values after which a relocation commits. A large file raises it, and the next one.
     pub relocation_step_bytes: usize,
     /// Number of emptied chunks after which it commits. Each may need a read from the disk.
     pub relocation_step_chunks: usize,

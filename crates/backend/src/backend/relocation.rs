@@ -172,13 +172,16 @@ impl RelocationJob {
         let share_of_rows = usize::try_from(self.rows_bytes() / STEP_DIVISOR)
             .unwrap_or(usize::MAX)
             .max(STEP_SHARE_BYTES_MIN);
+        let worthwhile_bytes = self.backend.worthwhile_commit_bytes();
+        let worthwhile_bytes = usize::try_from(worthwhile_bytes).unwrap_or(usize::MAX);
         let bytes_max = self
             .step_bytes
             .min(share_of_rows)
-            .min(limits.relocation_step_bytes);
-        let has_room = |batch: &Batch| {
-            batch.bytes < bytes_max && batch.chunks.len() < limits.relocation_step_chunks
-        };
+            .min(limits.relocation_step_bytes.max(worthwhile_bytes));
+        let chunks_max = limits
+            .relocation_step_chunks
+            .max(worthwhile_bytes / CHUNK_BYTES);
+        let has_room = |batch: &Batch| batch.bytes < bytes_max && batch.chunks.len() < chunks_max;
         let has_more = self.scan(snapshot, |place| {
             if !place.chunks.is_empty() && sparse.contains(&place.chunks.start) {
                 batch.keys.push(place.key);

@@ -8,7 +8,21 @@ use crate::paged_file::io_error;
 use crate::size_accounting::database_bytes;
 use std::sync::Arc;
 
+/// Each commit writes redb's map of free pages, which takes about the size of the file divided by this number.
+const FREE_MAP_DIVISOR: u64 = 8192;
+/// A commit is worthwhile if its changes are this many times larger than that map.
+const WORTHWHILE_FACTOR: u64 = 4;
+
 impl Backend {
+    /// Returns the size of the changes that a commit should have, if it can wait for them. Each commit also writes a map of the whole
+    /// file, so work in smaller steps would grow with the square of the size.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn worthwhile_commit_bytes(&self) -> u64 {
+        let view = self.shared.view.read();
+        view.snapshot.file().pages().physical_len() / FREE_MAP_DIVISOR * WORTHWHILE_FACTOR
+    }
+
     /// Returns the memory of the cache of values and tree nodes.
     #[doc(hidden)]
     #[must_use]

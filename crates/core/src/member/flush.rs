@@ -1,12 +1,15 @@
 //! Flushes of the backend's memtable to the database file.
 //!
 //! The database lags behind the WAL, because each flush needs several syncs, which would slow the WAL. A flush starts immediately at 8 MiB
-//! of unflushed data, after 100 ms at 4 MiB, and otherwise after five seconds. Until then, a write is durable only in the WAL, so segments
+//! of unflushed data, after 100 ms at 4 MiB, and otherwise after five seconds. A commit to a larger file writes more, so that time grows
+//! with a file of more than 2.5 GB. Until then, a write is durable only in the WAL, so segments
 //! are removed only up to the database's durable index.
 use super::Member;
 
 /// Milliseconds between flushes that store only a new applied index.
 const IDLE_FLUSH_MS: u64 = 5_000;
+/// Rate of writes that fills a worthwhile commit during the time that little data waits for a flush.
+const WORTHWHILE_BYTES_PER_MS: u64 = 256;
 
 /// State of the last flush.
 #[derive(Debug)]
@@ -35,12 +38,14 @@ impl Member {
         let pending = backend.pending_bytes();
         let interval_ms = self.config.flush_interval_ms;
         let is_much = pending >= self.thresholds.flush_soon_bytes;
+        let file_interval_ms = backend.worthwhile_commit_bytes() / WORTHWHILE_BYTES_PER_MS;
+        let quiet_interval_ms = interval_ms.max(file_interval_ms);
         let interval_ms = if is_much || self.callers.compactions.has_waiting() {
             interval_ms
         } else if pending > 0 {
-            interval_ms.max(self.flush.small_interval_ms)
+            quiet_interval_ms.max(self.flush.small_interval_ms)
         } else {
-            interval_ms.max(IDLE_FLUSH_MS)
+            quiet_interval_ms.max(IDLE_FLUSH_MS)
         };
         let is_behind = backend.durable().index < backend.applied().index;
         // A forced snapshot does not wait for the flush interval.

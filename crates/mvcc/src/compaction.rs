@@ -8,7 +8,7 @@ use bytes::Bytes;
 use quorate_backend::{LastChange, ReadTxn, RelocationJob, Revision, Table};
 
 use crate::Error;
-use crate::hash::{CompactionHash, KeptRows, KvHasher};
+use crate::hash::{CompactionHash, CompactionHasher};
 use crate::shared::Shared;
 
 /// Key in the `meta` table of the newest requested compaction.
@@ -28,6 +28,12 @@ const LEAF_KEYS_MAX: usize = 64;
 
 /// Number of index chunks that one step compacts. The lock is released after each chunk.
 const INDEX_CHUNKS_PER_STEP: usize = 16;
+
+/// Bytes that the file writes to delete a row that is far from the other ones.
+const PAGE_BYTES: u64 = 4096;
+
+/// Size of a row's key in the file.
+const ROW_KEY_BYTES: u64 = 17;
 
 /// Physical compaction in small steps, in parallel to reads and writes.
 ///
@@ -89,18 +95,15 @@ enum State {
     Waiting {
         request: LastChange,
     },
-    /// Compacts the index and collects the revisions to keep.
+    /// Compacts the index, which yields the obsolete rows.
     Index {
         from: Vec<u8>,
-        kept: Vec<Revision>,
     },
     /// Reads rows, and deletes the obsolete ones in batches.
     Rows {
         from: Revision,
-        kept: KeptRows,
-        hasher: KvHasher,
-        /// Obsolete rows that are not deleted yet, each with its tombstone flag.
-        gone: Vec<(Revision, bool)>,
+        hasher: CompactionHasher,
+        batch: Batch,
     },
     /// Frees the space that the deleted values share with others, and then stores that the compaction has finished.
     Relocating {
@@ -108,6 +111,35 @@ enum State {
         job: Box<RelocationJob>,
     },
     Ended(CompactionSummary),
+}
+
+/// Size of the obsolete rows that have been read, and are not deleted yet.
+#[derive(Debug, Default)]
+struct Batch {
+    rows: usize,
+    /// Estimate of the part of the file that their deletion changes.
+    changed_bytes: u64,
+    /// Size of the kept rows after the last obsolete one.
+    gap_bytes: u64,
+}
+
+impl Batch {
+    /// Counts the next row.
+    fn add(&mut self, record_bytes: usize, is_obsolete: bool) {
+        let bytes = ROW_KEY_BYTES + record_bytes as u64;
+        if is_obsolete {
+            self.rows += 1;
+            self.changed_bytes += bytes + self.gap_bytes.min(PAGE_BYTES);
+            self.gap_bytes = 0;
+        } else {
+            self.gap_bytes += bytes;
+        }
+    }
+
+    /// Returns true if the last obsolete row is on an earlier page, probably.
+    fn is_in_gap(&self) -> bool {
+        self.gap_bytes >= PAGE_BYTES
+    }
 }
 
 impl CompactionJob {
@@ -138,7 +170,7 @@ impl CompactionJob {
         self.revision
     }
 
-    /// Gives up the hash, so that the job reads no large value.
+    /// Gives up the hash, so that the job reads no large value, and only the rows near those that it deletes.
     #[doc(hidden)]
     pub fn skip_hash(&mut self) {
         self.keeps_hash = false;
@@ -221,10 +253,7 @@ impl CompactionJob {
         // previous compaction must have finished when this one is requested, which depends on its speed.
         let finished = self.shared.finished_compaction.load(Ordering::Acquire);
         self.keeps_hash &= finished == self.previous;
-        self.state = State::Index {
-            from: Vec::new(),
-            kept: Vec::new(),
-        };
+        self.state = State::Index { from: Vec::new() };
         CompactionProgress::More
     }
 
@@ -237,127 +266,118 @@ impl CompactionJob {
         });
     }
 
-    /// Compacts the next part of the key index, and collects in `kept` the revisions up to the compact revision whose
-    /// rows must stay. After the last part, moves on to the rows of the backend.
+    /// Compacts the next part of the key index, and notes the rows that it no longer has. After the last part, moves on to the rows of
+    /// the backend.
     fn compact_index(&mut self) {
-        let State::Index { from, kept } = &mut self.state else {
+        let State::Index { from } = &mut self.state else {
             unreachable!("called in this state only");
         };
+        let mut obsolete = self.shared.obsolete_rows.lock();
+        let mut removed = |revision, tombstone| obsolete.add(revision, tombstone);
         for _ in 0..INDEX_CHUNKS_PER_STEP {
             let mut index = self.shared.index.write();
             for _ in 0..self.shared.options.index_chunk_keys.div_ceil(LEAF_KEYS_MAX) {
-                match index.compact_leaf(from, self.revision, |revision| kept.push(revision)) {
-                    Some(next) => *from = next,
-                    None => {
-                        drop(index);
-                        let kept = KeptRows::new(std::mem::take(kept));
-                        let hasher = KvHasher::new(self.previous, !kept.is_empty());
-                        self.state = State::Rows {
-                            from: Revision::MIN,
-                            kept,
-                            hasher,
-                            gone: Vec::new(),
-                        };
-                        return;
-                    }
-                }
+                let Some(next) = index.compact_leaf(from, self.revision, &mut removed) else {
+                    self.state = State::Rows {
+                        from: Revision::MIN,
+                        hasher: CompactionHasher::new(self.previous),
+                        batch: Batch::default(),
+                    };
+                    return;
+                };
+                *from = next;
             }
         }
     }
 
-    /// Reads and hashes the next rows up to the compact revision, and deletes the obsolete ones once they fill a batch. Moves
-    /// on to `Relocating` if no row is left. Only the hash needs large values, so it is given up if one is damaged.
+    /// Reads the next rows up to the compact revision, and deletes the obsolete ones once they fill a batch. Moves on to `Relocating`
+    /// if no row is left.
     fn compact_rows(&mut self) -> Result<(), Error> {
+        let end = Revision::new(self.revision.saturating_add(1), 0);
+        self.read_next_rows(end)?;
         let State::Rows {
             from,
-            kept,
             hasher,
-            gone: obsolete,
+            batch,
         } = &mut self.state
         else {
             unreachable!("called in this state only");
         };
-        let options = &self.shared.options;
-        let batch_rows = options.compaction_batch_rows;
-        let mut rows_left = batch_rows;
-        let mut bytes_left = options.scan_batch_bytes;
-        let mut last = None;
-        let mut visitor = |revision: Revision, tombstone: bool, record: &[u8], len: usize| {
-            last = Some(revision);
-            self.read_rows += 1;
-            let is_kept = kept.advance_to(revision);
-            if self.keeps_hash {
-                hasher.add(revision, tombstone, record, || is_kept);
-            }
-            if !is_kept {
-                obsolete.push((revision, tombstone));
-            }
-            rows_left = rows_left.saturating_sub(1);
-            bytes_left = bytes_left.saturating_sub(len);
-            if rows_left == 0 || bytes_left == 0 {
-                ControlFlow::Break(())
-            } else {
-                ControlFlow::Continue(())
-            }
-        };
-        let to = Revision {
-            main: self.revision.saturating_add(1),
-            sub: 0,
-        };
-        let txn = self.shared.backend.read()?;
-        let scanned = if self.keeps_hash {
-            txn.visit_revisions(*from, to, |revision, tombstone, record| {
-                visitor(revision, tombstone, record, record.len())
-            })
-        } else {
-            // Without a hash, only each row's revision and size matter. `visit_heads` does not read large values.
-            txn.visit_heads(*from, to, visitor)
-        };
-        drop(txn);
-        if let Err(error) = scanned {
-            // `gets_around` is true if the error comes from damage after which other rows can still be read.
-            if !self.shared.backend.gets_around(&error) {
-                return Err(error.into());
-            }
-            // The next step scans only heads, from the row after `last`. That scan can fail in the same way, when
-            // another reader finds a damaged value meanwhile, and is then retried too.
-            self.keeps_hash = false;
-            if last.is_none() {
-                return Ok(());
-            }
+        // A commit waits for the disk twice, and writes more in a larger file. So it pays to delete many rows at once.
+        let is_full = batch.rows >= self.shared.options.compaction_batch_rows.max(1)
+            && batch.changed_bytes >= self.shared.backend.worthwhile_commit_bytes();
+        if is_full || *from == end {
+            self.deleted_rows += delete_obsolete_rows(&self.shared, *from)?;
+            *batch = Batch::default();
         }
-        let Some(last) = last else {
-            // No row is left.
+        if *from == end {
             let hash = hasher.finish();
-            let obsolete = std::mem::take(obsolete);
-            self.delete(&obsolete)?;
             let job = Box::new(self.shared.backend.relocate());
             self.state = State::Relocating { hash, job };
-            return Ok(());
-        };
-        *from = Revision {
-            main: last.main,
-            sub: last.sub.saturating_add(1),
-        };
-        // A commit waits for the disk twice, so it pays to delete many rows at once.
-        if obsolete.len() >= batch_rows.max(1) {
-            let obsolete = std::mem::take(obsolete);
-            self.delete(&obsolete)?;
         }
         Ok(())
     }
 
-    /// Deletes rows, each given by its revision and tombstone flag.
-    fn delete(&mut self, rows: &[(Revision, bool)]) -> Result<(), Error> {
-        if rows.is_empty() {
-            return Ok(());
+    /// Reads the next rows before `end`, and adds them to the hash and to the batch. Without a hash, it jumps over rows that are far
+    /// from an obsolete one. Only the hash needs large values, so it is given up if one is damaged.
+    fn read_next_rows(&mut self, end: Revision) -> Result<(), Error> {
+        let State::Rows {
+            from,
+            hasher,
+            batch,
+        } = &mut self.state
+        else {
+            unreachable!("called in this state only");
+        };
+        let mut obsolete_rows = self.shared.obsolete_rows.lock();
+        let obsolete = obsolete_rows.starting_at(*from);
+        let mut obsolete = obsolete.map(|(revision, _)| revision).peekable();
+        let mut rows_left = self.shared.options.compaction_batch_rows.max(1);
+        let mut bytes_left = self.shared.options.scan_batch_bytes.max(1);
+        let txn = self.shared.backend.read()?;
+        while *from < end && rows_left > 0 && bytes_left > 0 {
+            if !self.keeps_hash && batch.is_in_gap() {
+                *from = obsolete.peek().map_or(end, |next| end.min(*next));
+            }
+            let start = *from;
+            let mut flow = ControlFlow::Continue(());
+            let mut visitor = |revision: Revision, tombstone: bool, record: &[u8], len: usize| {
+                *from = Revision::new(revision.main, revision.sub.saturating_add(1));
+                let mut is_obsolete = false;
+                while let Some(next) = obsolete.next_if(|next| *next <= revision) {
+                    is_obsolete = next == revision;
+                }
+                if self.keeps_hash {
+                    hasher.add(revision, tombstone, record, !is_obsolete);
+                }
+                batch.add(len, is_obsolete);
+                self.read_rows += 1;
+                rows_left -= 1;
+                bytes_left = bytes_left.saturating_sub(len);
+                if rows_left == 0 || bytes_left == 0 || (!self.keeps_hash && batch.is_in_gap()) {
+                    flow = ControlFlow::Break(());
+                }
+                flow
+            };
+            let scanned = if self.keeps_hash {
+                txn.visit_revisions(start, end, |revision, tombstone, record| {
+                    visitor(revision, tombstone, record, record.len())
+                })
+            } else {
+                txn.visit_heads(start, end, visitor)
+            };
+            match scanned {
+                Ok(()) if flow.is_break() => {}
+                Ok(()) => *from = end,
+                // The next step reads only heads. That can fail in the same way, when another reader finds a damaged value
+                // meanwhile, and is then retried too.
+                Err(error) if self.shared.backend.gets_around(&error) => {
+                    self.keeps_hash = false;
+                    return Ok(());
+                }
+                Err(error) => return Err(error.into()),
+            }
         }
-        let mut txn = self.shared.backend.maintenance()?;
-        for (revision, tombstone) in rows {
-            txn.delete_revision(*revision, *tombstone);
-        }
-        txn.commit()?;
-        self.deleted_rows += rows.len() as u64;
         Ok(())
     }
 
@@ -392,6 +412,23 @@ impl CompactionJob {
         });
         Ok(())
     }
+}
+
+/// Deletes all obsolete rows before `end` in one commit, and returns their number.
+fn delete_obsolete_rows(shared: &Shared, end: Revision) -> Result<u64, Error> {
+    let mut obsolete_rows = shared.obsolete_rows.lock();
+    let mut txn = shared.backend.maintenance()?;
+    let mut count = 0;
+    let rows = obsolete_rows.starting_at(Revision::MIN);
+    for (revision, tombstone) in rows.take_while(|(revision, _)| *revision < end) {
+        txn.delete_revision(revision, tombstone);
+        count += 1;
+    }
+    if count > 0 {
+        txn.commit()?;
+        obsolete_rows.forget_before(end);
+    }
+    Ok(count)
 }
 
 /// Encodes a compact revision for the `meta` table.

@@ -90,34 +90,42 @@ impl StoredHashes {
 ///
 /// Source: etcd v3.7.1 `server/storage/mvcc/hash.go` `kvHasher`.
 #[derive(Clone, Debug)]
-pub(crate) struct KvHasher {
+struct KvHasher {
     crc: u32,
     /// Rows up to this revision are included only if the compaction keeps them.
     compact: i64,
     any_kept: bool,
 }
 
+/// Hash of a compaction, which learns only from its rows whether it keeps any.
+#[derive(Debug)]
+pub(crate) struct CompactionHasher {
+    if_any_kept: KvHasher,
+    /// `None` from the first kept row on.
+    if_none_kept: Option<KvHasher>,
+}
+
 /// Revisions at or below the compact revision that the compaction keeps. They must be queried in ascending order.
 #[derive(Clone, Debug)]
-pub(crate) struct KeptRows {
+struct KeptRows {
     /// The revisions, ascending.
     revisions: Vec<Revision>,
     next: usize,
 }
 
 impl KeptRows {
-    pub(crate) fn new(mut revisions: Vec<Revision>) -> KeptRows {
+    fn new(mut revisions: Vec<Revision>) -> KeptRows {
         revisions.sort_unstable();
         revisions.dedup();
         KeptRows { revisions, next: 0 }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    fn is_empty(&self) -> bool {
         self.revisions.is_empty()
     }
 
     /// Skips the kept revisions before `revision`, and returns true if it is kept itself. Each call must pass a later revision.
-    pub(crate) fn advance_to(&mut self, revision: Revision) -> bool {
+    fn advance_to(&mut self, revision: Revision) -> bool {
         while self
             .revisions
             .get(self.next)
@@ -132,7 +140,7 @@ impl KeptRows {
 impl KvHasher {
     /// Starts the hash of a store with the compact revision `compact`. If the compaction keeps no rows, all rows at or below
     /// `compact` are included, because etcd does not distinguish an empty set from a missing one.
-    pub(crate) fn new(compact: i64, any_kept: bool) -> KvHasher {
+    fn new(compact: i64, any_kept: bool) -> KvHasher {
         let crc = crc32c_append(0, Table::Key.name().as_bytes());
         KvHasher {
             crc,
@@ -143,7 +151,7 @@ impl KvHasher {
 
     /// Hashes the next row, unless the compaction removes it or it is a tombstone at the compact revision. `is_kept` says
     /// whether the compaction keeps the row, and is called only if that matters.
-    pub(crate) fn add(
+    fn add(
         &mut self,
         revision: Revision,
         tombstone: bool,
@@ -159,8 +167,41 @@ impl KvHasher {
         self.crc = add_row(self.crc, revision, tombstone, record);
     }
 
-    pub(crate) fn finish(&self) -> u32 {
+    fn finish(&self) -> u32 {
         self.crc
+    }
+}
+
+impl CompactionHasher {
+    /// Starts the hash of a store that was compacted at `previous` before.
+    pub(crate) fn new(previous: i64) -> CompactionHasher {
+        CompactionHasher {
+            if_any_kept: KvHasher::new(previous, true),
+            if_none_kept: Some(KvHasher::new(previous, false)),
+        }
+    }
+
+    /// Adds the next row.
+    pub(crate) fn add(
+        &mut self,
+        revision: Revision,
+        tombstone: bool,
+        record: &[u8],
+        is_kept: bool,
+    ) {
+        if is_kept {
+            self.if_none_kept = None;
+        }
+        self.if_any_kept
+            .add(revision, tombstone, record, || is_kept);
+        if let Some(hasher) = &mut self.if_none_kept {
+            hasher.add(revision, tombstone, record, || is_kept);
+        }
+    }
+
+    pub(crate) fn finish(&self) -> u32 {
+        let hasher = self.if_none_kept.as_ref().unwrap_or(&self.if_any_kept);
+        hasher.finish()
     }
 }
 

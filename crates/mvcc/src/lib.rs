@@ -106,6 +106,7 @@ mod value_order;
 mod compaction;
 mod compaction_gain;
 mod hash;
+mod obsolete_rows;
 mod reader;
 mod restore;
 mod store;

@@ -3,11 +3,12 @@
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicI64};
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use quorate_backend::Backend;
 
 use crate::hash::StoredHashes;
 use crate::index::KeyIndex;
+use crate::obsolete_rows::ObsoleteRows;
 use crate::view::{ReadError, RecordSource, View};
 use crate::visible_revisions::{RevisionPin, VisibleRevisions};
 use crate::{Error, EventLog, Options};
@@ -20,6 +21,8 @@ pub(crate) struct Shared {
     pub(crate) revisions: VisibleRevisions,
     pub(crate) event_log: EventLog,
     pub(crate) hashes: StoredHashes,
+    /// Only compactions lock it, and before `index`.
+    pub(crate) obsolete_rows: Mutex<ObsoleteRows>,
     /// Revision of the newest finished compaction; -1 if there is none.
     pub(crate) finished_compaction: AtomicI64,
     /// True after the writer was dropped.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64};
 
 use bytes::Bytes;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use quorate_backend::{ApplyTxn, Backend, LastChange, Table};
 use quorate_proto::LeaseId;
 use quorate_proto::etcdserverpb::{DeleteRangeRequest, PutRequest, TxnRequest};
@@ -101,6 +101,7 @@ impl Store {
             revisions: VisibleRevisions::new(restored.current, restored.compact),
             event_log: EventLog::new(restored.current, options.event_log_bytes_max),
             hashes: crate::hash::StoredHashes::default(),
+            obsolete_rows: Mutex::default(),
             finished_compaction: AtomicI64::new(restored.finished),
             is_closed: AtomicBool::new(false),
             options,

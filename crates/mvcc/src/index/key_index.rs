@@ -296,24 +296,18 @@ impl KeyIndex {
     }
 
     /// Compacts the keys of one leaf of the tree at revision `main`: the leaf to which the key `from` belongs. Returns
-    /// the start of the next leaf, or `None` after the last one. Calls `kept` with each revision up to `main` that
-    /// stays, possibly twice.
+    /// the key at which to continue, or `None` if no later leaf needs it. Calls `removed` with each removed revision and its
+    /// tombstone flag.
     pub(crate) fn compact_leaf(
         &mut self,
         from: &[u8],
         main: i64,
-        mut kept: impl FnMut(Revision),
+        mut removed: impl FnMut(Revision, bool),
     ) -> Option<Vec<u8>> {
-        // The closure returns whether the key stays in the index, which it does if it has any revision left.
-        self.tree
-            .retain_in_leaf_of(from, &mut |versions| match versions.compact(main) {
-                CompactResult::Nothing => false,
-                CompactResult::Newer => true,
-                CompactResult::Kept(revision) => {
-                    kept(revision);
-                    true
-                }
-            })
+        self.tree.retain_in_leaf_of(from, &mut |versions| {
+            versions.visit_compacted(main, &mut removed);
+            versions.compact(main) != CompactResult::Nothing
+        })
     }
 
     /// Adds a row that was read from the backend. Rows of one key must come in order.
@@ -330,8 +324,7 @@ impl KeyIndex {
                 true
             }
             (Upsert::Found(versions), RestoredRow::Tombstone(_)) => {
-                // A second tombstone after the first changes nothing.
-                versions.tombstone(revision);
+                versions.restore_tombstone(revision);
                 true
             }
             (Upsert::Absent(slot), RestoredRow::Put(version, bytes)) => {
@@ -508,14 +501,18 @@ mod tests {
             index.put(b"k0000", Revision { main, sub: 0 }, |_| 0);
         }
         let (_, before) = index.size();
-        let mut kept = Vec::new();
+        let mut removed = Vec::new();
+        let mut note = |revision: Revision, tombstone| removed.push((revision.main, tombstone));
         let mut from = Vec::new();
-        while let Some(next) = index.compact_leaf(&from, 302, |revision| kept.push(revision.main)) {
+        while let Some(next) = index.compact_leaf(&from, 302, &mut note) {
             from = next;
         }
-        kept.sort_unstable();
-        kept.dedup();
-        assert_eq!(kept, (3..=101).chain([302]).collect::<Vec<_>>());
+        removed.sort_unstable();
+        let puts = [2].into_iter().chain(102..=201).chain(203..=301);
+        let mut expected = Vec::from_iter(puts.map(|main| (main, false)));
+        expected.extend([(202, true); 100]);
+        expected.sort_unstable();
+        assert_eq!(removed, expected);
         let (keys, after) = index.size();
         assert_eq!(keys, 100);
         assert!(after < before);
@@ -546,5 +543,10 @@ mod tests {
         assert_eq!(index.get(b"b", 9), None);
         assert_eq!(index.count(&KeyRange::all(), 9), Some(1));
         assert_eq!(index.count(&KeyRange::all(), 8), None);
+        let mut removed = Vec::new();
+        index.compact_leaf(b"", 9, |revision, tombstone| {
+            removed.push((revision.main, tombstone))
+        });
+        assert_eq!(removed, [(6, true), (7, true)]);
     }
 }

@@ -16,6 +16,8 @@ const NODE_BYTES_MAX: usize = 16 << 10;
 
 /// A B+tree from keys to their revisions. Each branch stores the number of live keys below each child.
 ///
+/// Each node knows whether a key in it may have history, which is more than a single put. A compaction visits only such nodes.
+///
 /// Source: the counts make it an order-statistic tree, Cormen et al., "Introduction to Algorithms", chapter 14.
 #[derive(Debug)]
 pub(super) struct Tree {
@@ -32,6 +34,7 @@ enum Node {
 struct Leaf {
     keys: PackedKeys,
     slots: Vec<Versions>,
+    may_have_history: bool,
 }
 
 /// **Invariant:** `children.len() == live.len() == separators.len() + 1`. All keys in `children[i]` are at or above
@@ -41,6 +44,7 @@ struct Branch {
     separators: PackedKeys,
     children: Vec<Node>,
     live: Vec<usize>,
+    may_have_history: bool,
 }
 
 /// The right half of a node that was split.
@@ -126,11 +130,7 @@ impl Tree {
             let mut separators = PackedKeys::default();
             separators.insert(0, &separator);
             let live = vec![left.count_live(), right_live];
-            self.root = Node::Branch(Branch {
-                separators,
-                children: vec![left, right],
-                live,
-            });
+            self.root = Node::Branch(Branch::new(separators, vec![left, right], live));
         }
         result
     }
@@ -156,7 +156,8 @@ impl Tree {
     }
 
     /// Removes the keys for which `keep` returns false from the leaf to which `key` belongs. Only deleted keys may be
-    /// removed. Returns the start of the next leaf, or `None` after the last one.
+    /// removed, and `keep` need not be called for a key without history. Returns the key at which the next leaf with history may
+    /// begin, or `None` after the last one.
     pub(super) fn retain_in_leaf_of(
         &mut self,
         key: &[u8],
@@ -215,6 +216,13 @@ impl Node {
         }
     }
 
+    fn may_have_history(&self) -> bool {
+        match self {
+            Node::Leaf(leaf) => leaf.may_have_history,
+            Node::Branch(branch) => branch.may_have_history,
+        }
+    }
+
     /// Does `Tree::upsert` in this subtree. Also returns the change in live keys, and the new sibling after a split.
     fn upsert<R>(&mut self, key: &[u8], change: impl FnOnce(Upsert<'_>) -> R) -> Upserted<R> {
         match self {
@@ -227,6 +235,7 @@ impl Node {
                     Delta::Created => branch.live[i] += 1,
                     Delta::Deleted => branch.live[i] -= 1,
                 }
+                branch.may_have_history |= branch.children[i].may_have_history();
                 let own_split = split.and_then(|split| branch.insert_split(i, *split));
                 (result, delta, own_split)
             }
@@ -274,6 +283,7 @@ impl Node {
                     }
                     let flow = visitor(leaf.keys.key(i), slot);
                     deleted += usize::from(!slot.is_live());
+                    leaf.may_have_history |= slot.has_history();
                     if flow.is_break() {
                         return (flow, deleted);
                     }
@@ -288,6 +298,7 @@ impl Node {
                     let (flow, deleted_in_child) =
                         branch.children[i].visit_live_mut(inner, visitor);
                     branch.live[i] -= deleted_in_child;
+                    branch.may_have_history |= branch.children[i].may_have_history();
                     deleted += deleted_in_child;
                     if flow.is_break() {
                         return (flow, deleted);
@@ -298,12 +309,15 @@ impl Node {
         (ControlFlow::Continue(()), deleted)
     }
 
-    /// Does `Tree::retain_in_leaf_of` in this subtree. Returns the start of the next leaf if that is in this subtree too.
+    /// Does `Tree::retain_in_leaf_of` in this subtree. Returns where to continue if that is in this subtree too.
     fn retain_in_leaf_of(
         &mut self,
         key: &[u8],
         keep: &mut impl FnMut(&mut Versions) -> bool,
     ) -> Option<Vec<u8>> {
+        if !self.may_have_history() {
+            return None;
+        }
         match self {
             Node::Leaf(leaf) => {
                 leaf.retain(keep);
@@ -311,15 +325,13 @@ impl Node {
             }
             Node::Branch(branch) => {
                 let i = branch.child_index(key);
-                let mut next_leaf_start = branch.children[i].retain_in_leaf_of(key, keep);
-                let has_next_child = i < branch.separators.len();
-                if next_leaf_start.is_none() && has_next_child {
-                    next_leaf_start = Some(branch.separators.to_vec(i));
-                }
+                let next_in_child = branch.children[i].retain_in_leaf_of(key, keep);
+                let next = next_in_child.or_else(|| branch.start_of_history_after(i));
                 branch.rebalance(i);
+                branch.may_have_history = branch.children.iter().any(Node::may_have_history);
                 shrink_if_sparse(&mut branch.children);
                 shrink_if_sparse(&mut branch.live);
-                next_leaf_start
+                next
             }
         }
     }
@@ -350,6 +362,7 @@ impl Node {
         let keys = match self {
             Node::Leaf(leaf) => {
                 assert_eq!(leaf.keys.len(), leaf.slots.len());
+                assert!(leaf.may_have_history || !leaf.slots.iter().any(Versions::has_history));
                 &leaf.keys
             }
             Node::Branch(branch) => {
@@ -372,6 +385,7 @@ impl Node {
         if let Node::Branch(branch) = self {
             for (i, child) in branch.children.iter().enumerate() {
                 assert_eq!(branch.live[i], child.count_live());
+                assert!(branch.may_have_history || !child.may_have_history());
                 let lower = if i == 0 {
                     lower
                 } else {
@@ -391,6 +405,7 @@ impl Leaf {
                 let slot = &mut self.slots[i];
                 let was_live = slot.is_live();
                 let result = change(Upsert::Found(slot));
+                self.may_have_history |= slot.has_history();
                 (result, delta(was_live, slot.is_live()), None)
             }
             Err(i) => {
@@ -400,6 +415,7 @@ impl Leaf {
                     return (result, Delta::None, None);
                 };
                 let delta = delta(false, slot.is_live());
+                self.may_have_history |= slot.has_history();
                 self.keys.insert(i, key);
                 grow(&mut self.slots, 1);
                 self.slots.insert(i, slot);
@@ -423,9 +439,14 @@ impl Leaf {
         self.slots.shrink_to_fit();
         let right_live = count_live(&slots);
         let separator = separator(&left_last, right_first);
+        let right = Leaf {
+            keys,
+            slots,
+            may_have_history: self.may_have_history,
+        };
         Some(Box::new(Split {
             separator,
-            right: Node::Leaf(Leaf { keys, slots }),
+            right: Node::Leaf(right),
             right_live,
         }))
     }
@@ -451,11 +472,28 @@ impl Leaf {
                 self.slots.remove(i);
             }
         }
+        self.may_have_history = self.slots.iter().any(Versions::has_history);
         shrink_if_sparse(&mut self.slots);
     }
 }
 
 impl Branch {
+    fn new(separators: PackedKeys, children: Vec<Node>, live: Vec<usize>) -> Branch {
+        Branch {
+            may_have_history: children.iter().any(Node::may_have_history),
+            separators,
+            children,
+            live,
+        }
+    }
+
+    /// Returns the key at which the first child after child `i` begins that may have history.
+    fn start_of_history_after(&self, i: usize) -> Option<Vec<u8>> {
+        let later = &self.children[i + 1..];
+        let distance = later.iter().position(Node::may_have_history)?;
+        Some(self.separators.to_vec(i + distance))
+    }
+
     /// Returns the position of the child whose key range contains the key.
     fn child_index(&self, key: &[u8]) -> usize {
         match self.separators.search(key) {
@@ -513,11 +551,7 @@ impl Branch {
         let right_live = live.iter().sum();
         Some(Box::new(Split {
             separator,
-            right: Node::Branch(Branch {
-                separators,
-                children,
-                live,
-            }),
+            right: Node::Branch(Branch::new(separators, children, live)),
             right_live,
         }))
     }
@@ -551,6 +585,7 @@ impl Branch {
                 };
                 into.keys.append(&right.keys);
                 into.slots.append(&mut right.slots);
+                into.may_have_history |= right.may_have_history;
             }
             Node::Branch(mut right) => {
                 let Node::Branch(into) = &mut self.children[left] else {
@@ -560,6 +595,7 @@ impl Branch {
                 into.separators.append(&right.separators);
                 into.children.append(&mut right.children);
                 into.live.append(&mut right.live);
+                into.may_have_history |= right.may_have_history;
             }
         }
         self.separators.remove(left);
@@ -706,6 +742,32 @@ mod tests {
                 "{before:?} {after:?}"
             );
         }
+    }
+
+    #[test]
+    fn compaction_visits_only_leaves_with_history() {
+        let mut tree = Tree::new();
+        let key = |i: i64| format!("{:05}", i * 7_919 % 50_000).into_bytes();
+        for i in 0..50_000 {
+            put(&mut tree, &key(i), i + 2);
+        }
+        put(&mut tree, &key(7), 60_000);
+        delete(&mut tree, &key(8), 60_001);
+        let mut count_visits = || {
+            let mut visits = 0;
+            let mut from = Some(Vec::new());
+            while let Some(key) = from {
+                from = tree.retain_in_leaf_of(&key, &mut |versions| {
+                    visits += 1;
+                    versions.compact(70_000) != CompactResult::Nothing
+                });
+            }
+            visits
+        };
+        assert!((2..=2 * NODE_LEN_MAX).contains(&count_visits()));
+        assert_eq!(count_visits(), 0);
+        tree.check();
+        assert_eq!(tree.size().keys, 49_999);
     }
 
     #[test]

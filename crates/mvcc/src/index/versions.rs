@@ -35,7 +35,7 @@ const _: () = assert!(
 ///
 /// **Shape**: `entries` ascend. A generation is a sequence of entries that begins with a put. Every generation but the last ends
 /// with a tombstone; the last one does if `dead` is set. Compaction may have removed the beginning of the first generation, or
-/// all of it but the tombstone.
+/// all of it but the tombstone. A restored generation may also have only a tombstone.
 ///
 /// Source: etcd v3.7.1 `server/storage/mvcc/key_index.go` `keyIndex`.
 #[derive(Clone, Debug)]
@@ -118,6 +118,11 @@ impl Versions {
             Versions::One { .. } => true,
             Versions::Many(history) => !history.dead,
         }
+    }
+
+    /// Returns false for a single put, of which no compaction removes anything.
+    pub(crate) fn has_history(&self) -> bool {
+        matches!(self, Versions::Many(_))
     }
 
     /// Returns the newest revision, which may be a tombstone.
@@ -237,6 +242,17 @@ impl Versions {
         Some(deleted)
     }
 
+    /// Adds a stored tombstone. If the key does not exist, it forms a generation of its own, so that a compaction deletes its row.
+    pub(crate) fn restore_tombstone(&mut self, revision: Revision) {
+        if !self.is_live() {
+            // The last entry of a dead key is a tombstone.
+            self.put(revision);
+            self.history_mut().dead = true;
+            return;
+        }
+        self.tombstone(revision);
+    }
+
     /// Compacts the key at a main revision: removes all revisions at or below it except the newest one, and also that one if it
     /// is a tombstone below the compact revision.
     ///
@@ -271,6 +287,16 @@ impl Versions {
                     self.set_newest_bytes(bytes as usize);
                 }
                 compacted
+            }
+        }
+    }
+
+    /// Calls `removed` with each revision that [`compact`](Self::compact) removes at `main`, and with its tombstone flag.
+    pub(crate) fn visit_compacted(&self, main: i64, mut removed: impl FnMut(Revision, bool)) {
+        if let Versions::Many(history) = self {
+            for position in 0..history.compacted_count(main) {
+                let revision = history.entries[position].revision();
+                removed(revision, history.is_tombstone(position));
             }
         }
     }
@@ -402,24 +428,25 @@ impl KeyHistory {
         );
     }
 
+    /// Returns the number of entries that a compaction at `main` removes. They are the oldest ones.
+    fn compacted_count(&self, main: i64) -> usize {
+        let count = self.entries.partition_point(|entry| entry.main <= main);
+        let Some(newest) = count.checked_sub(1) else {
+            return 0;
+        };
+        let stays = !self.is_tombstone(newest) || self.entries[newest].main == main;
+        if stays { newest } else { count }
+    }
+
     /// Does `Versions::compact` for a history. If the result is `Nothing`, the entries are left as they are.
     fn compact(&mut self, main: i64) -> CompactResult {
-        let Some(newest) = self
-            .entries
-            .partition_point(|entry| entry.main <= main)
-            .checked_sub(1)
-        else {
-            return CompactResult::Newer;
-        };
-        let kept = self.entries[newest];
-        let stays = !self.is_tombstone(newest) || kept.main == main;
-        let first = if stays { newest } else { newest + 1 };
-        if first == self.entries.len() {
+        let first = self.compacted_count(main);
+        let Some(&oldest) = self.entries.get(first) else {
             return CompactResult::Nothing;
-        }
+        };
         self.drop_before(first);
-        if stays {
-            CompactResult::Kept(kept.revision())
+        if oldest.main <= main {
+            CompactResult::Kept(oldest.revision())
         } else {
             CompactResult::Newer
         }

@@ -216,6 +216,43 @@ fn compaction_without_its_hash_deletes_the_same_rows() {
 }
 
 #[test]
+fn compaction_without_its_hash_reads_only_rows_near_obsolete_ones() {
+    let mut db = Db::new(Options {
+        compaction_batch_rows: 100,
+        ..Options::default()
+    });
+    for number in (0..5_000).chain([1_000, 3_000]) {
+        db.put(&format!("k{number}"), &"x".repeat(400));
+    }
+    let mut job = db.compact(5_003).unwrap();
+    db.flush();
+    job.skip_hash();
+    let CompactionProgress::Done(summary) = job.run().unwrap() else {
+        panic!("nothing is in its way");
+    };
+    assert_eq!(summary.deleted_rows, 2);
+    assert_eq!(job.finished_batches(), 0);
+}
+
+#[test]
+fn next_compaction_deletes_the_rows_that_a_dropped_job_has_left() {
+    let mut whole = busy_store();
+    whole.compact_fully(18);
+    let rows = |db: &Db| db.backend.stored_revisions().unwrap();
+    for steps in 0..12 {
+        let mut db = busy_store();
+        let mut job = db.compact(14).unwrap();
+        db.flush();
+        for _ in 0..steps {
+            job.step().unwrap();
+        }
+        drop(job);
+        db.compact_fully(18);
+        assert_eq!(rows(&db), rows(&whole), "after {steps} steps");
+    }
+}
+
+#[test]
 fn overlapping_compactions_both_store_their_hash() {
     let mut db = busy_store();
     let mut first = db.compact(5).unwrap();

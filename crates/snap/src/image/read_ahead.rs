@@ -27,14 +27,26 @@ impl ReadAhead {
                 0
             };
             let end = (offset + len + ahead).min(source.pages() * source.page_bytes());
+            // The part that the last read has is not read again.
+            let mut bytes = Vec::with_capacity(length(end - offset));
+            if (self.start..self.end).contains(&offset) {
+                bytes.extend_from_slice(&self.bytes.slice(length(offset - self.start)..));
+            }
+            let known = bytes.len();
+            bytes.resize(length(end - offset), 0);
+            let (_, unknown) = bytes.split_at_mut(known);
+            source.read_into(unknown, offset + known as u64)?;
             *self = Self {
                 start: offset,
                 end,
-                bytes: source.read(offset, end - offset)?.into(),
+                bytes: bytes.into(),
             };
         }
-        let position =
-            |offset: u64| usize::try_from(offset - self.start).expect("these bytes are in memory");
-        Ok(self.bytes.slice(position(offset)..position(offset + len)))
+        let position = length(offset - self.start);
+        Ok(self.bytes.slice(position..position + length(len)))
     }
+}
+
+fn length(bytes: u64) -> usize {
+    usize::try_from(bytes).expect("a run of pages fits in memory")
 }

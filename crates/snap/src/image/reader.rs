@@ -122,18 +122,22 @@ impl ImageReader {
     /// # Errors
     /// [`Error::ImageDamaged`], [`Error::Io`].
     pub fn check(&self) -> Result<(), Error> {
-        let mut pages = PageSet::new(self.source.meta.pages);
+        self.all_rows().try_for_each(|row| row.map(drop))
+    }
+
+    /// Returns the rows of all buckets, each with the position of its bucket in [`buckets`](Self::buckets). It makes the checks of
+    /// [`check`](Self::check) on the way, and ends after its first error.
+    #[doc(hidden)]
+    pub fn all_rows(&self) -> impl Iterator<Item = Result<(usize, Bytes, Bytes), Error>> + Send {
+        let pages = PageSet::new(self.source.meta.pages);
         let root = Root::Page(self.source.meta.root);
         let rows_are_buckets = true;
-        for row in Rows::new(&self.source, root, rows_are_buckets, Some(&mut pages)) {
-            row?;
+        AllRows {
+            image: self,
+            bucket: None,
+            rows: Rows::new(&self.source, root, rows_are_buckets, Some(pages)),
+            has_failed: false,
         }
-        for bucket in &self.buckets {
-            for row in Rows::new(&self.source, bucket.root(), false, Some(&mut pages)) {
-                row?;
-            }
-        }
-        Ok(())
     }
 
     /// Reads the whole file and compares it with the hash at its end.
@@ -145,10 +149,13 @@ impl ImageReader {
             return Ok(HashStatus::Absent);
         }
         let mut hash = ImageHash::default();
+        let mut buffer = Vec::new();
         let mut offset = 0;
         while offset < self.source.len {
             let step = HASH_STEP_BYTES.min(self.source.len - offset);
-            hash.update(&self.source.read(offset, step)?);
+            buffer.resize(usize::try_from(step).unwrap_or(0), 0);
+            self.source.read_into(&mut buffer, offset)?;
+            hash.update(&buffer);
             offset += step;
         }
         let expected = self.source.read(self.source.len, HASH_BYTES)?;
@@ -157,6 +164,39 @@ impl ImageReader {
         } else {
             HashStatus::Broken
         })
+    }
+}
+
+/// Iterator of [`ImageReader::all_rows`].
+struct AllRows<'a> {
+    image: &'a ImageReader,
+    /// Position of the bucket that `rows` reads; `None` for the list of buckets.
+    bucket: Option<usize>,
+    rows: Rows<'a>,
+    has_failed: bool,
+}
+
+impl Iterator for AllRows<'_> {
+    type Item = Result<(usize, Bytes, Bytes), Error>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        while !self.has_failed {
+            match (self.rows.next(), self.bucket) {
+                (Some(Ok((key, value))), Some(bucket)) => return Some(Ok((bucket, key, value))),
+                (Some(Ok(_)), None) => {}
+                (Some(Err(error)), _) => {
+                    self.has_failed = true;
+                    return Some(Err(error));
+                }
+                (None, _) => {
+                    let next = self.bucket.map_or(0, |bucket| bucket + 1);
+                    let root = self.image.buckets.get(next)?.root();
+                    self.rows = Rows::new(&self.image.source, root, false, self.rows.pages.take());
+                    self.bucket = Some(next);
+                }
+            }
+        }
+        None
     }
 }
 
@@ -229,12 +269,16 @@ impl Source {
 
     pub(super) fn read(&self, offset: u64, bytes: u64) -> Result<Vec<u8>, Error> {
         let mut out = vec![0; usize::try_from(bytes).unwrap_or(0)];
-        read_exact_at(&*self.file, &mut out, offset).map_err(|source| Error::Io {
+        self.read_into(&mut out, offset)?;
+        Ok(out)
+    }
+
+    pub(super) fn read_into(&self, out: &mut [u8], offset: u64) -> Result<(), Error> {
+        read_exact_at(&*self.file, out, offset).map_err(|source| Error::Io {
             action: "read",
             path: self.path.clone(),
             source,
-        })?;
-        Ok(out)
+        })
     }
 
     /// Fails unless the page size is supported, the file has all pages, and the root and the free list are among them.

@@ -24,7 +24,7 @@ pub(super) struct Rows<'a> {
     path: Vec<Step>,
     last_key: Option<Bytes>,
     rows_are_buckets: bool,
-    pages: Option<&'a mut PageSet>,
+    pub(super) pages: Option<PageSet>,
     failed: bool,
     read_ahead: ReadAhead,
     /// Root page that was not read yet.
@@ -95,7 +95,7 @@ impl<'a> Rows<'a> {
         source: &'a Source,
         root: Root,
         rows_are_buckets: bool,
-        pages: Option<&'a mut PageSet>,
+        pages: Option<PageSet>,
     ) -> Rows<'a> {
         Rows {
             source,

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use quorate_backend::{
     Applied, Backend, CONSISTENT_INDEX_KEY, Revision, TERM_KEY, Table, TableRow,
 };
-use quorate_core::{CONF_STATE_KEY, Cluster, ClusterMember, DIGEST_KEY, ImageError, check_image};
+use quorate_core::{
+    CONF_STATE_KEY, Cluster, ClusterMember, DIGEST_KEY, ImageError, check_image_with,
+};
 use quorate_disk::Disk;
 use quorate_proto::Version;
 use quorate_snap::{HashStatus, ImageReader};
@@ -203,12 +205,11 @@ impl Database {
         let Some(image) = &self.image else {
             return Ok(());
         };
-        let info = check_image(image).map_err(database_error(&self.path))?;
         let mut bytes = 0;
-        for row in Table::ALL.into_iter().flat_map(|table| self.rows_of(table)) {
-            let (table, key, value) = row?;
-            bytes += space::backend_row_bytes(table, key.len() + value.len());
-        }
+        let mut count_bytes = |(table, key, value): &TableRow| {
+            bytes += space::backend_row_bytes(*table, key.len() + value.len());
+        };
+        let info = check_image_with(image, &mut count_bytes).map_err(database_error(&self.path))?;
         self.summary.revision = self.summary.revision.max(info.revision.main);
         self.rows = info.rows;
         self.backend_bytes = bytes;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorate_core::{
     HasStarted as _, InitialMember, LineageSummary, MemberChange, RestoreConfig, backend_path,
-    restore_backup,
+    restore_backup_streaming,
 };
 use quorate_disk::{CrashPolicy, Disk, SimDisk};
 use quorate_node::data_dir::{Content, REPLACED_FILE};
@@ -278,7 +278,7 @@ impl Run {
             log: self.hosts[&number].machine.limits.wal_options(),
             ..RestoreConfig::default()
         };
-        restore_backup(&(Arc::new(disk.clone()) as Arc<dyn Disk>), &restore).ok()?;
+        restore_backup_streaming(&(Arc::new(disk.clone()) as Arc<dyn Disk>), &restore).ok()?;
         self.restores += 1;
         Some(disk)
     }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use quorate_core::{
-    BboltEncoder, ImageHash, InitialMember, Member, Output, RestoreConfig, restore_backup,
+    BboltEncoder, ImageHash, InitialMember, Member, Output, RestoreConfig, restore_backup_streaming,
 };
 use quorate_disk::{CrashPolicy, Disk, SimDisk};
 use quorate_mvcc::Reader;
@@ -110,7 +110,7 @@ impl Machine {
             log: self.limits.wal_options(),
             ..RestoreConfig::default()
         };
-        let restored = restore_backup(&disk, &restore).map_err(|e| e.to_string())?;
+        let restored = restore_backup_streaming(&disk, &restore).map_err(|e| e.to_string())?;
         let options = bootstrap::Options {
             data_dir: PathBuf::from(RESTORED_DIR),
             start: Start::Restart,

@@ -1,7 +1,7 @@
 //! Validation of images: checks that etcd's buckets contain valid rows.
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_backend::{CONSISTENT_INDEX_KEY, Revision, TERM_KEY, Table};
+use quorate_backend::{CONSISTENT_INDEX_KEY, Revision, TERM_KEY, Table, TableRow};
 use quorate_proto::etcdserverpb::AlarmMember;
 use quorate_proto::{Version, authpb, decode, leasepb, mvccpb};
 use quorate_snap::ImageReader;
@@ -32,18 +32,32 @@ pub struct SnapshotInfo {
 /// # Errors
 /// Returns the first fault that it finds.
 pub fn check_image(image: &ImageReader) -> Result<SnapshotInfo, ImageError> {
-    image.check()?;
-    check_rows(image)
+    check_rows(image, &mut |_| {})
 }
 
-/// Reads and checks all rows, and returns their summary.
-pub(super) fn check_rows(source: &dyn RowSource) -> Result<SnapshotInfo, ImageError> {
+/// Does the same as [`check_image`], and shows each checked row to `visit`.
+///
+/// # Errors
+/// Returns the first fault that it finds.
+#[doc(hidden)]
+pub fn check_image_with(
+    image: &ImageReader,
+    visit: &mut dyn FnMut(&TableRow),
+) -> Result<SnapshotInfo, ImageError> {
+    check_rows(image, visit)
+}
+
+/// Reads and checks all pages and rows in one pass, and returns their summary.
+pub(super) fn check_rows(
+    source: &dyn RowSource,
+    visit: &mut dyn FnMut(&TableRow),
+) -> Result<SnapshotInfo, ImageError> {
     let mut info = SnapshotInfo::default();
-    for table in source.tables()? {
-        for row in source.table_rows(table) {
-            let (key, value) = row?;
-            info.add_row(table, &key, &value)?;
-        }
+    for row in source.table_rows()? {
+        let row = row?;
+        let (table, key, value) = &row;
+        info.add_row(*table, key, value)?;
+        visit(&row);
     }
     Ok(info)
 }

@@ -1,6 +1,4 @@
 //! Import of an image into a new backend.
-use std::vec;
-
 use bytes::Bytes;
 use quorate_backend::{
     Applied, Backend, CONSISTENT_INDEX_KEY, Revision, TERM_KEY, Table, TableRow,
@@ -109,19 +107,37 @@ pub(super) fn import_image_with(
     import: Import,
     pipeline: &mut dyn BatchPipeline,
 ) -> Result<SnapshotInfo, ImageError> {
+    let info = load_rows(image, backend, &import.without, pipeline)?;
+    finish_import(backend, import, &info)?;
+    Ok(info)
+}
+
+/// Checks the rows of `image`, and appends those of all tables but `without` to a new backend. Returns the summary of the image.
+pub(super) fn load_rows(
+    image: &dyn RowSource,
+    backend: &Backend,
+    without: &[Table],
+    pipeline: &mut dyn BatchPipeline,
+) -> Result<SnapshotInfo, ImageError> {
     let mut batches = BatchReader {
-        image,
-        tables: image.tables()?.into_iter(),
-        open: None,
+        rows: image.table_rows()?,
         rows_max: pipeline.batch_rows_max(),
-        without: &import.without,
+        without,
         info: SnapshotInfo::default(),
     };
     backend.begin_bulk_load();
     let mut read = || batches.next();
     let mut write = |rows: &[TableRow]| backend.append_rows(rows).map_err(ImageError::Backend);
     pipeline.carry(&mut read, &mut write)?;
-    let info = batches.info;
+    Ok(batches.info)
+}
+
+/// Commits the additional rows of `import` together with the applied index, and flushes. `info` is the result of [`load_rows`].
+pub(super) fn finish_import(
+    backend: &Backend,
+    import: Import,
+    info: &SnapshotInfo,
+) -> Result<(), ImageError> {
     let applied = import.applied.unwrap_or(Applied {
         index: info.consistent_index,
         term: info.term,
@@ -139,15 +155,12 @@ pub(super) fn import_image_with(
         job.run()?;
     }
     assert_eq!(backend.durable(), applied, "all of the import is durable");
-    Ok(info)
+    Ok(())
 }
 
 /// Reader of the checked rows of an image, in batches.
 struct BatchReader<'a> {
-    image: &'a dyn RowSource,
-    tables: vec::IntoIter<Table>,
-    /// Table being read, and its remaining rows.
-    open: Option<(Table, Rows<'a>)>,
+    rows: Rows<'a>,
     rows_max: usize,
     without: &'a [Table],
     info: SnapshotInfo,
@@ -159,7 +172,7 @@ impl BatchReader<'_> {
     fn next(&mut self) -> Result<Option<Vec<TableRow>>, ImageError> {
         let mut batch = Vec::new();
         let mut bytes = 0;
-        while let Some((table, key, value)) = self.row()? {
+        while let Some((table, key, value)) = self.rows.next().transpose()? {
             self.info.add_row(table, &key, &value)?;
             if self.without.contains(&table) || is_applied_index_row(table, &key) {
                 continue;
@@ -171,23 +184,6 @@ impl BatchReader<'_> {
             }
         }
         Ok((!batch.is_empty()).then_some(batch))
-    }
-
-    /// Returns the next row of the image, table by table, or `None` after the last one.
-    fn row(&mut self) -> Result<Option<TableRow>, ImageError> {
-        loop {
-            if let Some((table, rows)) = &mut self.open
-                && let Some(row) = rows.next()
-            {
-                let (key, value) = row?;
-                return Ok(Some((*table, key, value)));
-            }
-            let Some(table) = self.tables.next() else {
-                self.open = None;
-                return Ok(None);
-            };
-            self.open = Some((table, self.image.table_rows(table)));
-        }
     }
 }
 

@@ -14,7 +14,7 @@ mod restore;
 mod row_format;
 mod row_source;
 
-pub use check::{SnapshotInfo, check_image};
+pub use check::{SnapshotInfo, check_image, check_image_with};
 pub use error::ImageError;
 pub use export::{BboltEncoder, BboltSizer};
 pub use import::{BatchPipeline, Import, Sequential, import_image, import_image_through};
@@ -27,7 +27,7 @@ pub use received::{
 };
 pub use restore::{
     BACKEND_FILE, InitialMember, RESTORING, RestoreConfig, Restored, backend_path, bump_revision,
-    import_copy, restore_backup,
+    import_copy, restore_backup, restore_backup_streaming,
 };
 pub use row_format::{RowDecoder, RowEncoder, RowSnapshotInfo};
 

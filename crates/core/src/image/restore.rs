@@ -13,10 +13,10 @@ use quorate_wal::{Batch, HardState, SnapshotMark, Wal};
 
 use super::check::{STORAGE_VERSION_KEY, check_rows};
 use super::error::io_error_at;
-use super::import::import_image_with;
+use super::import::{finish_import, import_image_with, load_rows};
 use super::new_history_marker::mark_new_history;
 use super::row_source::RowSource;
-use super::{ImageError, Import, Sequential, SnapshotInfo, check_image};
+use super::{ImageError, Import, Sequential};
 use crate::cluster::CLUSTER_VERSION_KEY;
 use crate::go_json::go_json;
 use crate::raft_conversion::{conf_state_json, conf_state_to_raft};
@@ -96,28 +96,53 @@ pub fn restore_backup(
     disk: &Arc<dyn Disk>,
     restore: &RestoreConfig,
 ) -> Result<Restored, ImageError> {
+    restore_checked(disk, restore, Check::BeforeCopy)
+}
+
+/// Does the same as [`restore_backup`], but checks only the hash first, and the pages and rows while it copies them. That saves a pass
+/// over the backup. The copy of a rejected backup is removed, and never gets the name of a database.
+///
+/// # Errors
+/// Those of [`restore_backup`].
+#[doc(hidden)]
+pub fn restore_backup_streaming(
+    disk: &Arc<dyn Disk>,
+    restore: &RestoreConfig,
+) -> Result<Restored, ImageError> {
+    restore_checked(disk, restore, Check::DuringCopy)
+}
+
+/// Time at which a restore first checks the pages and rows of its backup.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Check {
+    BeforeCopy,
+    DuringCopy,
+}
+
+fn restore_checked(
+    disk: &Arc<dyn Disk>,
+    restore: &RestoreConfig,
+    check: Check,
+) -> Result<Restored, ImageError> {
     let initial_cluster = InitialCluster::from_config(restore)?;
     check_directories(&**disk, restore)?;
-    // The marker is created before the backup is checked, because the check takes half of the restore's time, and no
-    // member may start on the directory meanwhile.
+    // The marker comes first, because no member may start on the directory while the backup is read.
     let marker = Marker::create(&**disk, &restore.data_dir)?;
-    let checked = open_checked(disk, restore).and_then(|(backup, info)| {
-        let bumped = match restore.bump_revision {
-            Some(bump) => Some(raise_revision(info.revision, bump)?),
-            None => None,
-        };
-        Ok((backup, info, bumped))
+    let written = open_backup(disk, restore).and_then(|backup| {
+        if check == Check::BeforeCopy {
+            check_rows(&*backup, &mut |_| {})?;
+        }
+        write_backend(disk, restore, &*backup, &initial_cluster)
     });
     // A rejected backup leaves no files behind.
-    let (backup, info, bumped) = checked.inspect_err(|_| marker.cancel())?;
-    write_backend(disk, restore, &*backup, &initial_cluster, bumped)?;
+    let revision = written.inspect_err(|_| marker.cancel())?;
     mark_new_history(&**disk, &restore.data_dir).map_err(io_error_at(&restore.data_dir))?;
     write_snapshot_and_wal(disk, restore, &initial_cluster)?;
     marker.remove()?;
     Ok(Restored {
         member_id: initial_cluster.member_id,
         cluster_id: initial_cluster.cluster_id,
-        revision: bumped.unwrap_or(info.revision).main,
+        revision: revision.main,
     })
 }
 
@@ -152,8 +177,17 @@ impl<'a> Marker<'a> {
         self.disk.sync_dir(self.dir).map_err(io_error_at(self.dir))
     }
 
-    /// Removes all that was created. Ignores errors, because the caller reports why the backup was rejected.
+    /// Removes all that was created, up to an unfinished database. The marker stays if anything else does. Ignores errors, because the
+    /// caller reports why the restore has failed.
     fn cancel(&self) {
+        let snap_dir = snap_dir(self.dir);
+        let member_dir = self.dir.join("member");
+        let _ = self.disk.remove_file(&snap_dir.join(UNFINISHED_FILE));
+        let _ = self.disk.remove_dir(&snap_dir);
+        let _ = self.disk.remove_dir(&member_dir);
+        if self.disk.exists(&member_dir).unwrap_or(true) || self.disk.sync_dir(self.dir).is_err() {
+            return;
+        }
         let _ = self.remove();
         for dir in &self.new_dirs {
             let _ = self.disk.remove_dir(dir);
@@ -161,12 +195,12 @@ impl<'a> Marker<'a> {
     }
 }
 
-/// Opens a backup, or a database file of Quorate without changing it, and checks all of it. Returns its rows and their
-/// summary. A file without a valid hash is accepted only with `skip_hash_check`.
-fn open_checked(
+/// Opens a backup, or a database file of Quorate without changing it, and checks its hash. A file without a valid hash is accepted
+/// only with `skip_hash_check`.
+fn open_backup(
     disk: &Arc<dyn Disk>,
     restore: &RestoreConfig,
-) -> Result<(Box<dyn RowSource>, SnapshotInfo), ImageError> {
+) -> Result<Box<dyn RowSource>, ImageError> {
     let path = &restore.backup;
     let not_an_image = match ImageReader::open(&**disk, path) {
         Ok(image) => {
@@ -177,11 +211,10 @@ fn open_checked(
                     HashStatus::Absent => return Err(ImageError::NoSeal(path.clone())),
                 }
             }
-            let info = check_image(&image)?;
             if image.buckets().next().is_none() {
                 return Err(ImageError::NoTables(path.clone()));
             }
-            return Ok((Box::new(image), info));
+            return Ok(Box::new(image));
         }
         Err(error @ quorate_snap::Error::NotAnImage { .. }) => error,
         Err(error) => return Err(error.into()),
@@ -199,8 +232,7 @@ fn open_checked(
     if backend.durable().index == 0 {
         return Err(ImageError::NoTables(path.clone()));
     }
-    let info = check_rows(&backend)?;
-    Ok((Box::new(backend), info))
+    Ok(Box::new(backend))
 }
 
 /// Members of a new cluster, and the values computed from them.
@@ -315,15 +347,14 @@ pub fn bump_revision(backend: &Backend, revision: i64, bump: u64) -> Result<i64,
     Ok(newest.main)
 }
 
-/// Creates the database from the backup, with the members of the new cluster. `newest` is the raised revision, if any;
-/// all history before it is marked as compacted.
+/// Creates the database from the backup, with the members of the new cluster. Returns its newest revision. If that was raised, all
+/// history before it is marked as compacted.
 fn write_backend(
     disk: &Arc<dyn Disk>,
     restore: &RestoreConfig,
     backup: &dyn RowSource,
     initial_cluster: &InitialCluster,
-    newest: Option<Revision>,
-) -> Result<(), ImageError> {
+) -> Result<Revision, ImageError> {
     let snap_dir = snap_dir(&restore.data_dir);
     make_directory(&**disk, &snap_dir)?;
     let unfinished = snap_dir.join(UNFINISHED_FILE);
@@ -345,7 +376,10 @@ fn write_backend(
         with: member_rows(&initial_cluster.members),
         newest: None,
     };
-    if let Some(newest) = newest {
+    let info = load_rows(backup, &backend, &import.without, &mut Sequential)?;
+    let mut newest = info.revision;
+    if let Some(bump) = restore.bump_revision {
+        newest = raise_revision(newest, bump)?;
         // As in etcd: a scheduled compaction at the new revision, and an empty record that makes it the newest
         // revision.
         let mark = Bytes::copy_from_slice(newest.table_key(false).as_bytes());
@@ -353,12 +387,13 @@ fn write_backend(
         import.with.push((Table::Meta, key, mark));
         import.newest = Some((newest, Bytes::new()));
     }
-    import_image_with(backup, &backend, import, &mut Sequential)?;
+    finish_import(&backend, import, &info)?;
     drop(backend);
     let path = backend_path(&restore.data_dir);
     disk.rename(&unfinished, &path)
         .map_err(io_error_at(&path))?;
-    disk.sync_dir(&snap_dir).map_err(io_error_at(&snap_dir))
+    disk.sync_dir(&snap_dir).map_err(io_error_at(&snap_dir))?;
+    Ok(newest)
 }
 
 /// Fills a new backend with the keys, leases and users of another cluster's image, for the sole member `own`. Each lease gets its
@@ -375,7 +410,7 @@ pub fn import_copy(
 ) -> Result<(), ImageError> {
     // These rows are written after those of the image, and replace the ones with the same keys.
     let mut rows = member_rows(&[own]);
-    for row in image.table_rows(Table::Lease) {
+    for row in image.rows(Table::Lease.name().as_bytes()) {
         let (key, value) = row?;
         // A remaining TTL is a checkpoint, which would shorten the lease.
         if let Ok(mut lease) = leasepb::Lease::decode(value)
@@ -389,7 +424,7 @@ pub fn import_copy(
         (Table::Meta, STORAGE_VERSION_KEY),
         (Table::Cluster, CLUSTER_VERSION_KEY),
     ] {
-        for row in image.table_rows(table) {
+        for row in image.rows(table.name().as_bytes()) {
             let (key, value) = row?;
             if key == version_key
                 && let Some(version) = Version::parse(&String::from_utf8_lossy(&value))

@@ -3,7 +3,7 @@ use std::collections::VecDeque;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use quorate_backend::{Backend, ReadTxn, Table};
+use quorate_backend::{Backend, ReadTxn, Table, TableRow};
 use quorate_snap::ImageReader;
 
 use super::ImageError;
@@ -11,18 +11,17 @@ use super::ImageError;
 /// Divisor of the backend's scan step. Fewer rows are read at once, because each may be as large as a request.
 const STEP_DIVISOR: usize = 32;
 
-/// Keys and values of a table in order. It ends after its first error.
-pub(super) type Rows<'a> = Box<dyn Iterator<Item = Result<(Bytes, Bytes), ImageError>> + Send + 'a>;
+/// Rows by table and key. The caller stops at the first error.
+pub(super) type Rows<'a> = Box<dyn Iterator<Item = Result<TableRow, ImageError>> + Send + 'a>;
 
 /// Tables with their rows.
 pub(super) trait RowSource: Sync {
-    /// Returns the tables, ordered by name. Fails if one is unknown.
-    fn tables(&self) -> Result<Vec<Table>, ImageError>;
-    fn table_rows(&self, table: Table) -> Rows<'_>;
+    /// Returns all rows, and checks each page that it reads for them. Fails if a table is unknown.
+    fn table_rows(&self) -> Result<Rows<'_>, ImageError>;
 }
 
 impl RowSource for ImageReader {
-    fn tables(&self) -> Result<Vec<Table>, ImageError> {
+    fn table_rows(&self) -> Result<Rows<'_>, ImageError> {
         let table = |name: &[u8]| {
             let mut tables = Table::ALL.into_iter();
             let unknown = || ImageError::UnknownBucket(String::from_utf8_lossy(name).into_owned());
@@ -30,29 +29,26 @@ impl RowSource for ImageReader {
                 .find(|table| table.name().as_bytes() == name)
                 .ok_or_else(unknown)
         };
-        self.buckets().map(table).collect()
-    }
-
-    fn table_rows(&self, table: Table) -> Rows<'_> {
-        Box::new(self.rows(table.name().as_bytes()).map(|row| Ok(row?)))
+        let tables: Vec<Table> = self.buckets().map(table).collect::<Result<_, _>>()?;
+        Ok(Box::new(self.all_rows().map(move |row| {
+            let (bucket, key, value) = row?;
+            Ok((tables[bucket], key, value))
+        })))
     }
 }
 
 impl RowSource for Backend {
-    fn tables(&self) -> Result<Vec<Table>, ImageError> {
-        Ok(Table::ALL.to_vec())
-    }
-
-    fn table_rows(&self, table: Table) -> Rows<'_> {
-        match self.read() {
-            Ok(txn) => Box::new(TableRows {
-                txn,
+    fn table_rows(&self) -> Result<Rows<'_>, ImageError> {
+        let mut tables = Vec::new();
+        for table in Table::ALL {
+            tables.push(TableRows {
+                txn: self.read()?,
                 table,
                 from: Some(Bound::Unbounded),
                 read: VecDeque::new(),
-            }),
-            Err(error) => Box::new(std::iter::once(Err(error.into()))),
+            });
         }
+        Ok(Box::new(tables.into_iter().flatten()))
     }
 }
 
@@ -66,7 +62,7 @@ struct TableRows {
 }
 
 impl Iterator for TableRows {
-    type Item = Result<(Bytes, Bytes), ImageError>;
+    type Item = Result<TableRow, ImageError>;
 
     /// Returns the next row. Rows are read from the database in steps and buffered.
     fn next(&mut self) -> Option<Self::Item> {
@@ -82,6 +78,7 @@ impl Iterator for TableRows {
             let (last_key, _) = self.read.back()?;
             self.from = Some(Bound::Excluded(last_key.clone()));
         }
-        self.read.pop_front().map(Ok)
+        let (key, value) = self.read.pop_front()?;
+        Some(Ok((self.table, key, value)))
     }
 }

@@ -354,3 +354,59 @@ fn damaged_backups_are_rejected_and_write_nothing() {
     read_exact_at(&*file, &mut stored, 0).unwrap();
     assert!(stored == whole);
 }
+
+/// Returns a disk with the sample as a backup without a hash, and the bytes of that file.
+fn disk_with_sample() -> (SimDisk, Arc<dyn Disk>, Vec<u8>) {
+    let sim = SimDisk::new(3);
+    let disk: Arc<dyn Disk> = Arc::new(sim.clone());
+    let image = export(&sample(&new_disk()));
+    store(&*disk, &image);
+    (sim, disk, image)
+}
+
+#[test]
+fn both_restores_reject_the_same_pages_and_leave_no_files() {
+    let (_, disk, whole) = disk_with_sample();
+    let restore = RestoreConfig {
+        skip_hash_check: true,
+        ..restore_of_three("a")
+    };
+    let mut rejections = 0;
+    for page in (0..whole.len()).step_by(4_096).skip(2) {
+        let mut bad = whole.clone();
+        bad[page] ^= 1;
+        store(&*disk, &bad);
+        let open = ImageReader::open(&*disk, Path::new(IMAGE));
+        if open.is_ok_and(|image| image.check().is_ok()) {
+            continue;
+        }
+        rejections += 1;
+        for restore_with in [restore_backup, restore_backup_streaming] {
+            assert!(restore_with(&disk, &restore).is_err(), "byte {page}");
+            assert!(!disk.exists(Path::new("/new")).unwrap(), "byte {page}");
+        }
+    }
+    assert!(rejections > 5, "{rejections}");
+}
+
+#[test]
+fn streaming_restore_saves_one_pass_over_the_rows() {
+    let count_reads = |restore: &dyn Fn(&Arc<dyn Disk>)| {
+        let (sim, disk, image) = disk_with_sample();
+        store(&*disk, &append_hash(&image));
+        sim.start_trace();
+        restore(&disk);
+        let mut trace = sim.take_trace();
+        trace.retain(|done| done.kind == OperationKind::Read && done.path == Path::new(IMAGE));
+        trace.len()
+    };
+    let hash_and_check = count_reads(&|disk| {
+        let image = ImageReader::open(&**disk, Path::new(IMAGE)).unwrap();
+        image.check_hash().unwrap();
+        image.check().unwrap();
+    });
+    let streaming = count_reads(&|disk| {
+        restore_backup_streaming(disk, &restore_of_three("a")).unwrap();
+    });
+    assert_eq!(streaming, hash_and_check);
+}

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
-use quorate_core::{ImageError, RestoreConfig, Restored, member_id, restore_backup};
+use quorate_core::{ImageError, RestoreConfig, Restored, member_id, restore_backup_streaming};
 use quorate_disk::{Disk, RealDisk};
 use quorate_etcd_data::{Directories, kept_files, link_database, to_etcd};
 use quorate_proto::ClusterId;
@@ -87,7 +87,7 @@ fn convert_for_etcd(
 fn run(disk: &Arc<dyn Disk>, restore: &RestoreConfig) -> Result<Restored, Failure> {
     let dirs = [Some(&restore.data_dir), restore.wal_dir.as_ref()];
     let before: Vec<DirContents<'_>> = dirs.into_iter().flatten().map(DirContents::read).collect();
-    restore_backup(disk, restore).map_err(|error| {
+    restore_backup_streaming(disk, restore).map_err(|error| {
         // After these two errors nothing is removed: the restore has created nothing, and the directory may be in use.
         if !matches!(error, ImageError::NotEmpty(_) | ImageError::WalDirExists(_)) {
             before.iter().for_each(DirContents::remove_new_entries);

@@ -147,6 +147,8 @@ pub use reader::Reader;
 pub use renamed::*;
 pub use response_limit::{WriteResult, may_read_much};
 pub use restore::KeyIndexBuilder;
+#[doc(hidden)]
+pub use restore::{RangeBatch, RangeIndexes, RangeScan};
 pub use store::Store;
 #[doc(hidden)]
 pub use store::{PartialTxn, WorkMeter};

@@ -1,4 +1,6 @@
 //! Restores a member's state, at the start of the process and for an installed snapshot. Nothing else restores it.
+mod key_index;
+
 use quorate_backend::Backend;
 use quorate_core::{Alarms, Cluster, Stores};
 use quorate_mvcc::{KeyIndexBuilder, Store};
@@ -34,6 +36,10 @@ pub fn restore_with_index(
     let mut lessor =
         quorate_lease::Lessor::restore(&backend, options.lease).map_err(Error::Lease)?;
     // 3. Keys: the index is rebuilt from the key table, and yields each key's lease.
+    let key_index = match key_index {
+        None => key_index::build(&backend, &options.kv).map_err(Error::Kv)?,
+        built => built,
+    };
     let (kv, attachments) =
         Store::restore_with_index(&backend, options.kv.clone(), key_index).map_err(Error::Kv)?;
     lessor.attach_restored(attachments);

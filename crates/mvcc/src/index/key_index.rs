@@ -75,6 +75,21 @@ impl KeyIndex {
         }
     }
 
+    /// Joins restored indexes of consecutive ranges of keys. `separators` has the start of each range but the first.
+    pub(crate) fn join(
+        parts: Vec<KeyIndex>,
+        separators: &[Vec<u8>],
+        recent_births_max: usize,
+    ) -> KeyIndex {
+        let newest_main = parts.iter().map(|part| part.newest_main).max();
+        let trees = parts.into_iter().map(|part| part.tree).collect();
+        KeyIndex {
+            tree: Tree::join(trees, separators),
+            newest_main: newest_main.unwrap_or_default(),
+            ..KeyIndex::new(0, recent_births_max)
+        }
+    }
+
     /// Returns the version of a key at a main revision, or `None` if the key does not exist then.
     pub(crate) fn get(&self, key: &[u8], main: i64) -> Option<KeyVersion> {
         self.tree.find(key)?.at(main)

@@ -81,6 +81,25 @@ impl Tree {
         }
     }
 
+    /// Joins trees of consecutive ranges of keys. `separators` has the start of each range but the first.
+    ///
+    /// # Panics
+    /// The trees do not fit into one branch, or are not one more than the separators.
+    pub(super) fn join(trees: Vec<Tree>, separators: &[Vec<u8>]) -> Tree {
+        assert!(trees.len() == separators.len() + 1 && trees.len() <= NODE_LEN_MAX);
+        let heights = trees.iter().map(|tree| tree.root.height());
+        let height = heights.max().unwrap_or_default();
+        let children = Vec::from_iter(trees.into_iter().map(|tree| tree.root.raised_to(height)));
+        let live = children.iter().map(Node::count_live).collect();
+        let mut packed = PackedKeys::default();
+        for (i, separator) in separators.iter().enumerate() {
+            packed.insert(i, separator);
+        }
+        Tree {
+            root: Node::Branch(Branch::new(packed, children, live)),
+        }
+    }
+
     pub(super) fn find(&self, key: &[u8]) -> Option<&Versions> {
         let mut node = &self.root;
         loop {
@@ -214,6 +233,23 @@ impl Node {
             Node::Leaf(leaf) => leaf.slots.len(),
             Node::Branch(branch) => branch.children.len(),
         }
+    }
+
+    /// Returns the number of branches on the way to a leaf.
+    fn height(&self) -> usize {
+        match self {
+            Node::Leaf(_) => 0,
+            Node::Branch(branch) => 1 + branch.children[0].height(),
+        }
+    }
+
+    /// Puts branches with a single child above this node, until it has a height.
+    fn raised_to(mut self, height: usize) -> Node {
+        for _ in self.height()..height {
+            let live = vec![self.count_live()];
+            self = Node::Branch(Branch::new(PackedKeys::default(), vec![self], live));
+        }
+        self
     }
 
     fn may_have_history(&self) -> bool {
@@ -768,6 +804,30 @@ mod tests {
         assert_eq!(count_visits(), 0);
         tree.check();
         assert_eq!(tree.size().keys, 49_999);
+    }
+
+    #[test]
+    fn trees_of_different_heights_are_joined() {
+        let mut trees = Vec::from_iter((0..4).map(|_| Tree::new()));
+        for (tree, (prefix, count)) in
+            trees
+                .iter_mut()
+                .zip([('a', 0), ('b', 9_000), ('c', 3), ('d', 99)])
+        {
+            for i in 0..count {
+                put(tree, format!("{prefix}{i}").as_bytes(), 2);
+            }
+        }
+        let mut tree = Tree::join(trees, &[b"b".into(), b"c".into(), b"d".into()]);
+        tree.check();
+        assert_eq!((tree.live_count(), tree.live_before(b"d")), (9_102, 9_003));
+        put(&mut tree, b"a", 3);
+        for i in 0..9_000 {
+            delete(&mut tree, format!("b{i}").as_bytes(), 4);
+        }
+        compact(&mut tree, 5);
+        tree.check();
+        assert_eq!(tree.size().keys, 103);
     }
 
     #[test]

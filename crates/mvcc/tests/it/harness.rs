@@ -45,10 +45,10 @@ pub(crate) fn small_options() -> Options {
     }
 }
 
-/// Builds the key index from the rows of the backend, as during a bulk load.
-fn build_index(backend: &Backend, options: &Options) -> KeyIndexBuilder {
+/// Builds the key index from the rows of the backend, as during a bulk load. Returns `None` if a value is damaged.
+fn build_index(backend: &Backend, options: &Options) -> Option<KeyIndexBuilder> {
     let txn = backend.read().unwrap();
-    let rows = txn.scan(Table::Key, Bound::Unbounded, usize::MAX).unwrap();
+    let rows = txn.scan(Table::Key, Bound::Unbounded, usize::MAX).ok()?;
     let rows: Vec<_> = rows
         .into_iter()
         .map(|(key, record)| (Table::Key, key, record))
@@ -60,7 +60,16 @@ fn build_index(backend: &Backend, options: &Options) -> KeyIndexBuilder {
     for batch in rows.chunks(3) {
         builder.add_rows(batch).unwrap();
     }
-    builder
+    Some(builder)
+}
+
+/// Builds the key index as two threads do.
+fn build_index_in_ranges(backend: &Backend, options: &Options) -> KeyIndexBuilder {
+    let mut scan = quorate_mvcc::RangeScan::new(backend, options).unwrap();
+    let mut indexes: [quorate_mvcc::RangeIndexes; 2] = Default::default();
+    scan.run(|batch| indexes[batch.range % 2].insert(batch).unwrap())
+        .unwrap();
+    scan.finish(indexes)
 }
 
 impl Db {
@@ -80,8 +89,12 @@ impl Db {
         let backend =
             Backend::open(Arc::new(disk.clone()), Path::new(PATH), backend_options).unwrap();
         let index = backend.applied().index;
-        // Both ways to restore must give the same result, so the tests alternate between them.
-        let index_builder = (index % 2 == 1).then(|| build_index(&backend, &options));
+        // All ways to restore must give the same result, so the tests alternate between them.
+        let index_builder = match index % 3 {
+            0 => None,
+            1 => build_index(&backend, &options),
+            _ => Some(build_index_in_ranges(&backend, &options)),
+        };
         let (store, leases) =
             Store::restore_with_index(&backend, options.clone(), index_builder).unwrap();
         Db {

@@ -14,8 +14,10 @@ use crate::{MemberStatus, Request, StateCapture, StateSummary, Verdict};
 const DIGESTS_INTERVAL_MS: u64 = 1_000;
 /// Milliseconds between two requests to a member that is still reading its keys.
 const POLL_INTERVAL_MS: u64 = 50;
-/// Longest time for a member to read its keys, in milliseconds.
+/// A member whose disk hangs never finishes. It is given up after this many milliseconds, and `SLOWEST_FACTOR` times as long as the first
+/// member has needed.
 const SUMMARY_TIMEOUT_MS: u64 = 3_600_000;
+const SLOWEST_FACTOR: u64 = 10;
 
 /// Work that the driver does for a [`MemberComparison`].
 #[derive(Debug)]
@@ -107,14 +109,16 @@ enum Phase {
 #[derive(Debug)]
 struct Collection {
     index: u64,
-    deadline_ms: u64,
+    begun_ms: u64,
+    /// `None` until the first member has finished.
+    deadline_ms: Option<u64>,
     pending: Vec<MemberId>,
     summaries: BTreeMap<MemberId, StateSummary>,
 }
 
 impl Collection {
     /// Records the summaries that have arrived. Only the members that are still reading their keys remain pending.
-    fn add(&mut self, responses: Vec<(MemberId, SummaryProgress)>) {
+    fn add(&mut self, now_ms: u64, responses: Vec<(MemberId, SummaryProgress)>) {
         self.pending.clear();
         for (id, progress) in responses {
             match progress {
@@ -125,6 +129,19 @@ impl Collection {
                 SummaryProgress::Done(None) => {}
             }
         }
+        if !self.summaries.is_empty() {
+            let first_took_ms = now_ms.saturating_sub(self.begun_ms);
+            let deadline_ms = self.begun_ms + SUMMARY_TIMEOUT_MS + SLOWEST_FACTOR * first_took_ms;
+            self.deadline_ms.get_or_insert(deadline_ms);
+        }
+    }
+
+    /// Returns true if no further summary is awaited.
+    fn has_ended(&self, now_ms: u64) -> bool {
+        self.pending.is_empty()
+            || self
+                .deadline_ms
+                .is_some_and(|deadline_ms| now_ms >= deadline_ms)
     }
 
     /// Builds the report of the member `own_id`. It lists no differences if that member's own summary is missing.
@@ -185,7 +202,8 @@ impl MemberComparison {
             pending.push(status.member_id());
             self.phase = Phase::Collecting(Collection {
                 index,
-                deadline_ms: now_ms + SUMMARY_TIMEOUT_MS,
+                begun_ms: now_ms,
+                deadline_ms: None,
                 pending,
                 summaries: BTreeMap::new(),
             });
@@ -235,8 +253,8 @@ impl MemberComparison {
             // The capture entry was not applied, so this comparison is abandoned.
             (Phase::Capturing, _) => {}
             (Phase::Collecting(mut collection), TaskResult::Summaries(responses)) => {
-                collection.add(responses);
-                if collection.pending.is_empty() || now_ms >= collection.deadline_ms {
+                collection.add(now_ms, responses);
+                if collection.has_ended(now_ms) {
                     return self.conclude(now_ms, &collection, status);
                 }
                 self.phase = Phase::Collecting(collection);
@@ -318,4 +336,32 @@ fn corrupt_alarm(action: AlarmAction) -> Request {
         member_id: 0,
         alarm: pb::AlarmType::Corrupt.into(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn time_for_a_summary_grows_with_that_of_the_first_member() {
+        const HOUR_MS: u64 = 3_600_000;
+        let mut collection = Collection {
+            index: 7,
+            begun_ms: 0,
+            deadline_ms: None,
+            pending: Vec::new(),
+            summaries: BTreeMap::new(),
+        };
+        let pending = |id| (MemberId(id), SummaryProgress::Pending);
+        collection.add(3 * HOUR_MS, vec![pending(1), pending(2)]);
+        assert!(!collection.has_ended(3 * HOUR_MS));
+        let done = (
+            MemberId(1),
+            SummaryProgress::Done(Some(StateSummary::sample(1, 0))),
+        );
+        collection.add(4 * HOUR_MS, vec![done, pending(2)]);
+        collection.add(40 * HOUR_MS, vec![pending(2)]);
+        assert!(!collection.has_ended(40 * HOUR_MS));
+        assert!(collection.has_ended(41 * HOUR_MS));
+    }
 }

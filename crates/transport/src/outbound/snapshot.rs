@@ -314,11 +314,13 @@ impl ReadAhead {
     }
 }
 
-/// Waits until the thread has stopped reading the image, and then for `store_timeout`, in which the peer must store it.
+/// Waits until the thread has stopped reading the image, and then for the time in which the peer must store it. That is `store_timeout`
+/// and as long again as the transfer took, because storing takes longer for a larger image.
 async fn wait_for_store_timeout(ended: oneshot::Receiver<()>, store_timeout: Duration) {
+    let begun = tokio::time::Instant::now();
     // The body of the request shows if the reading failed, so this result does not matter.
     let _ = ended.await;
-    TimeLimit::new(store_timeout).await;
+    TimeLimit::new(store_timeout + begun.elapsed()).await;
 }
 
 /// Reads an image and sends it in chunks to `pieces`. `bytes` is its announced length, and `count` counts the bytes

@@ -9,11 +9,16 @@ use super::ClusterClient;
 
 /// Time limit of a request whose caller has another reason to end it.
 pub(crate) const UNLIMITED: Duration = Duration::from_secs(365 * 86_400);
-/// A peer whose disk hangs stays connected. It is given up after this time, and a second for each `SLOWEST_BYTES_PER_SECOND` of the database.
+/// A peer whose disk hangs stays connected. It is given up after this time, and that of the [`slowest_pass`].
 const HUNG_AFTER: Duration = Duration::from_secs(3600);
 const SLOWEST_BYTES_PER_SECOND: u64 = 1 << 20;
 /// Time between two looks whether a peer is still connected, or has reached a revision.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Returns the time that the slowest working disk needs to read a database of this size.
+pub(crate) fn slowest_pass(size_bytes: u64) -> Duration {
+    Duration::from_secs(size_bytes / SLOWEST_BYTES_PER_SECOND).min(UNLIMITED)
+}
 
 impl ClusterClient {
     /// Computes this member's hash on the blocking pool. The revision 0 is the newest one. Returns `None` if that fails.
@@ -52,10 +57,9 @@ impl ClusterClient {
             }
         };
         let size_bytes = self.live.backend().sizes().in_use_bytes;
-        let slowest_pass = Duration::from_secs(size_bytes / SLOWEST_BYTES_PER_SECOND);
         tokio::select! {
             result = request => result,
-            () = sleep(HUNG_AFTER + slowest_pass) => Err(Error::TimedOut("the peer does not finish its pass over the database")),
+            () = sleep(HUNG_AFTER + slowest_pass(size_bytes)) => Err(Error::TimedOut("the peer does not finish its pass over the database")),
             () = disconnection => Err(Error::TimedOut("the peer is not connected")),
         }
     }

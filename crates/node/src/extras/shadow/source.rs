@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::config::{Password, ShadowOptions};
 use crate::extras::root_user::read_password;
+use crate::peers::hashes::slowest_pass;
 
 /// Time limit of a call while no data arrives, and in all. A call that makes the source read all its leases or keys has only the second.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
@@ -223,13 +224,12 @@ impl Source {
         })
     }
 
+    /// Returns the hash of all keys. The source is silent while it reads them, so the time limit grows with its database.
     async fn hash(&self) -> Result<pb::HashKvResponse, String> {
-        self.unary(
-            "Maintenance/HashKV",
-            pb::HashKvRequest::default(),
-            LONG_TIMEOUT,
-        )
-        .await
+        let size_bytes = self.status().await?.db_size.unsigned_abs();
+        let timeout = LONG_TIMEOUT + slowest_pass(size_bytes);
+        self.unary("Maintenance/HashKV", pb::HashKvRequest::default(), timeout)
+            .await
     }
 
     /// Returns the header of a linearizable read, and fails if it is from another cluster.
@@ -309,7 +309,7 @@ impl Source {
     }
 
     /// Makes a unary call, and returns `None` if it fails with one of the `expected` error texts. The call may take
-    /// longer than `timeout` only while its connection transfers data, and at most `LONG_TIMEOUT`.
+    /// longer than `timeout` only while its connection transfers data, and then at most `LONG_TIMEOUT`.
     pub(super) async fn unary_unless<Q, A>(
         &self,
         method: &str,
@@ -322,7 +322,7 @@ impl Source {
         A: Message + Default + 'static,
     {
         let client = self.client().await?;
-        let deadline = Some(Instant::now() + LONG_TIMEOUT);
+        let deadline = Instant::now().checked_add(LONG_TIMEOUT.max(timeout));
         let call = client.call(method, &request, deadline, ONCE);
         match client.unless_stalled(timeout, call).await {
             Err(error) if expected.iter().any(|text| error.is(text)) => Ok(None),

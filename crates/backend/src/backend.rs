@@ -64,6 +64,7 @@ pub(crate) struct Shared {
     apply_open: AtomicBool,
     flush_open: AtomicBool,
     poisoned: AtomicBool,
+    passes: Arc<crate::Passes>,
     disk: Arc<dyn Disk>,
     options: Options,
 }
@@ -128,6 +129,7 @@ impl Backend {
                 apply_open: AtomicBool::new(false),
                 flush_open: AtomicBool::new(false),
                 poisoned: AtomicBool::new(false),
+                passes: Arc::default(),
                 disk,
                 options,
             }),
@@ -341,6 +343,8 @@ impl Shared {
             memtables,
             view.sequence,
             view.applied,
+            Arc::clone(&self.passes),
+            view.durable.rows_bytes,
         )
     }
 

@@ -160,6 +160,7 @@ mod read;
 mod checksum;
 mod memtable;
 mod node_cache;
+mod passes;
 mod size_accounting;
 mod state;
 
@@ -200,6 +201,8 @@ pub use maintenance::MaintenanceTxn;
 pub use options::{Identity, Options, PAGE_CACHE_BYTES_DEFAULT, VALUE_CACHE_BYTES_DEFAULT};
 #[doc(hidden)]
 pub use paged_file::ScrubStep;
+#[doc(hidden)]
+pub use passes::{Pass, PassProgress, Passes};
 pub use read::ReadTxn;
 pub use renamed::*;
 pub use revision::{Revision, RevisionKey, RevisionRow};

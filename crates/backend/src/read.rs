@@ -2,14 +2,19 @@
 
 use crate::error::Error;
 use crate::memtable::{Memtable, MemtableData};
+use crate::passes::{Pass, Passes};
 use crate::redb_file::{Snapshot, owned_row};
 use crate::revision::{Revision, RevisionRow};
+use crate::size_accounting::row_cost;
 use crate::state::Applied;
 use crate::table::{CONSISTENT_INDEX_KEY, TERM_KEY, Table};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
+
+/// Size of the key of a revision row without a tombstone mark.
+const REVISION_KEY_BYTES: usize = 17;
 
 /// A consistent view of all tables: everything that was committed before it began, and nothing after.
 ///
@@ -21,6 +26,10 @@ pub struct ReadTxn {
     memtables: Vec<MemtableView>,
     sequence: u64,
     applied: Applied,
+    passes: Arc<Passes>,
+    /// Size of the rows in the file.
+    rows_bytes: u64,
+    pass: Option<Pass>,
 }
 
 /// The part of a memtable that was committed when the reader began.
@@ -50,12 +59,38 @@ impl ReadTxn {
         memtables: Vec<MemtableView>,
         sequence: u64,
         applied: Applied,
+        passes: Arc<Passes>,
+        rows_bytes: u64,
     ) -> ReadTxn {
         ReadTxn {
             snapshot,
             memtables,
             sequence,
             applied,
+            passes,
+            rows_bytes,
+            pass: None,
+        }
+    }
+
+    /// Makes this transaction a pass with a name. Its progress is the part of the revision rows that have been visited.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn into_pass(mut self, name: &'static str) -> ReadTxn {
+        self.pass = Some(self.passes.begin(name, self.rows_bytes));
+        self
+    }
+
+    /// Returns the pass that [`into_pass`](Self::into_pass) has begun.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn pass(&self) -> Option<&Pass> {
+        self.pass.as_ref()
+    }
+
+    fn count_visit(&self, record_len: usize) {
+        if let Some(pass) = &self.pass {
+            pass.advance(row_cost(REVISION_KEY_BYTES, record_len));
         }
     }
 
@@ -205,6 +240,7 @@ impl ReadTxn {
         let mut has_stopped = false;
         self.snapshot
             .visit_revisions(from, to, |rev, tombstone, record| {
+                self.count_visit(record.len());
                 let flow = visitor(rev, tombstone, record);
                 has_stopped = flow.is_break();
                 flow
@@ -229,6 +265,7 @@ impl ReadTxn {
         let mut has_stopped = false;
         self.snapshot
             .visit_heads(from, to, |rev, tombstone, head, record_len| {
+                self.count_visit(record_len);
                 let flow = visitor(rev, tombstone, head, record_len);
                 has_stopped = flow.is_break();
                 flow

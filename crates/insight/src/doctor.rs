@@ -333,6 +333,12 @@ impl Report {
         if metrics.value("quorate_repair_sending") > Some(0.0) {
             self.notes.push(format!("A repair is in progress: {label} is sending its data to a member that is offline until the repair completes."));
         }
+        for (pass, percent) in metrics.series("quorate_pass_progress_percent") {
+            let pass = crate::text::escape(pass.concat().as_bytes());
+            self.notes.push(format!(
+                "A {pass} is in progress on {label}: about {percent}% is done."
+            ));
+        }
         for (fault, at_s) in metrics.series("quorate_repair_last_time_seconds") {
             let age_s = now_s - at_s;
             // A time far in the future comes from a clock that was wrong.

@@ -218,6 +218,7 @@ pub(crate) const FAMILIES: &[Family] = &[
     own("quorate_limits_info", Gauge, &["guard", "rules"], "The --quota-guard mode and a digest of the active rules (or none). Always 1."),
     own("quorate_long_turns_total", Counter, &["loop"], "The total number of turns of the Raft loop or of a connection thread that took more than 100 ms."),
     own("quorate_longest_turn_seconds", Gauge, &["loop"], "Longest turn of the Raft loop or of a connection thread in the last one to two minutes; 0 if all took less than 1 ms."),
+    own("quorate_pass_progress_percent", Gauge, &["pass"], "Estimated progress of each kind of pass over the database that has run for 10 to 20 seconds or longer."),
     own("quorate_recovery_awaited_members", Gauge, &[], "Number of members that have yet to join this one after it has become the survivor."),
     own("quorate_refused_writes_total", Counter, &["client", "reason"], "The total number of writes rejected by admission control, by client and reason."),
     own("quorate_repair_last_time_seconds", Gauge, &["fault"], "Unix time of this member's last repair; 0 if there was none."),

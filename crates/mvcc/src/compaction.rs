@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use quorate_backend::{LastChange, ReadTxn, RelocationJob, Revision, Table};
+use quorate_backend::{LastChange, Pass, ReadTxn, RelocationJob, Revision, Table};
 
 use crate::Error;
 use crate::hash::{CompactionHash, CompactionHasher};
@@ -63,6 +63,8 @@ pub struct CompactionJob {
     state: State,
     read_rows: usize,
     deleted_rows: u64,
+    /// Counts the deleted rows, once the index has yielded them.
+    pass: Option<Pass>,
 }
 
 /// Result of one step.
@@ -162,6 +164,7 @@ impl CompactionJob {
             state,
             read_rows: 0,
             deleted_rows: 0,
+            pass: None,
         }
     }
 
@@ -273,11 +276,14 @@ impl CompactionJob {
             unreachable!("called in this state only");
         };
         let mut obsolete = self.shared.obsolete_rows.lock();
-        let mut removed = |revision, tombstone| obsolete.add(revision, tombstone);
         for _ in 0..INDEX_CHUNKS_PER_STEP {
             let mut index = self.shared.index.write();
             for _ in 0..self.shared.options.index_chunk_keys.div_ceil(LEAF_KEYS_MAX) {
-                let Some(next) = index.compact_leaf(from, self.revision, &mut removed) else {
+                let removed = |revision, tombstone| obsolete.add(revision, tombstone);
+                let Some(next) = index.compact_leaf(from, self.revision, removed) else {
+                    drop(index);
+                    let rows = obsolete.starting_at(Revision::MIN).len() as u64;
+                    self.pass = Some(self.shared.backend.passes().begin("compaction", rows));
                     self.state = State::Rows {
                         from: Revision::MIN,
                         hasher: CompactionHasher::new(self.previous),
@@ -309,6 +315,9 @@ impl CompactionJob {
         if is_full || *from == end {
             self.deleted_rows += delete_obsolete_rows(&self.shared, *from)?;
             *batch = Batch::default();
+            if let Some(pass) = &self.pass {
+                pass.set_done(self.deleted_rows);
+            }
         }
         if *from == end {
             let hash = hasher.finish();

@@ -271,7 +271,11 @@ fn hash_at(
         main: at.saturating_add(1).max(0),
         sub: 0,
     };
-    let txn = shared.backend.read().map_err(Error::from)?;
+    let txn = shared
+        .backend
+        .read()
+        .map_err(Error::from)?
+        .into_pass("hash");
     let add = |revision: Revision, tombstone: bool, record: &[u8]| {
         hasher.add(revision, tombstone, record, || kept.advance_to(revision));
         ControlFlow::Continue(())
@@ -316,7 +320,7 @@ fn live_revisions(
 ///
 /// Source: etcd v3.7.1 `server/storage/backend/backend.go` `Hash`.
 pub(crate) fn hash(shared: &Shared) -> Result<(u32, i64), Error> {
-    let txn = shared.backend.read()?;
+    let txn = shared.backend.read()?.into_pass("hash");
     let revision = shared.revisions.current();
     let mut crc = 0;
     for table in Table::ALL {

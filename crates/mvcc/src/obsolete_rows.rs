@@ -40,7 +40,7 @@ impl ObsoleteRows {
     pub(crate) fn starting_at(
         &mut self,
         first: Revision,
-    ) -> impl Iterator<Item = (Revision, bool)> {
+    ) -> impl ExactSizeIterator<Item = (Revision, bool)> {
         let count = self.count_from(first);
         let rows = self.rows[..count].iter().rev();
         rows.map(|row| (row.revision(), row.tombstone))

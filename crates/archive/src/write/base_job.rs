@@ -60,7 +60,7 @@ impl BaseJob {
             salvage_mark: self.snapshot.salvage_mark,
         };
         // The upload needs the size of the bbolt image in advance, so a first pass over the database computes it.
-        let mut sizer = BboltSizer::new(self.snapshot.txn);
+        let mut sizer = BboltSizer::new(self.snapshot.txn.into_pass("base snapshot"));
         while sizer.step()? {
             if !pause() {
                 return Err(given_up().into());

@@ -92,6 +92,7 @@ pub struct DefragmentJob {
     replaced: Option<ReplacedFile>,
     /// True while the backend records changed rows for this job.
     records_changes: bool,
+    pass: crate::Pass,
 }
 
 /// The new file.
@@ -133,13 +134,15 @@ impl Backend {
         }
         writer.changed_rows = Some(ChangedRows::new(&writer.file));
         drop(writer);
+        let before = self.sizes();
         Ok(DefragmentJob {
             shared: Arc::clone(&self.shared),
             options,
-            before: self.sizes(),
+            before,
             copy: None,
             replaced: None,
             records_changes: true,
+            pass: self.passes().begin("defragmentation", before.in_use_bytes),
         })
     }
 
@@ -271,6 +274,7 @@ impl DefragmentJob {
             copy.final_step_bytes_max = copy.final_step_bytes_max.saturating_mul(2);
         }
         copy.state = copy.file.copy(&changed_rows, &new_rows, None, copy.state)?;
+        self.pass.set_done(copy.state.rows_bytes);
         Ok(None)
     }
 

@@ -23,6 +23,13 @@ impl Backend {
         view.snapshot.file().pages().physical_len() / FREE_MAP_DIVISOR * WORTHWHILE_FACTOR
     }
 
+    /// Returns the running passes over this database.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn passes(&self) -> &crate::Passes {
+        &self.shared.passes
+    }
+
     /// Returns the memory of the cache of values and tree nodes.
     #[doc(hidden)]
     #[must_use]

@@ -177,6 +177,10 @@ impl BboltSizer {
 
     /// Creates the sizer. `digest` is true if the image should contain the running digest.
     fn new_with(txn: ReadTxn, digest: bool) -> Self {
+        // The encoder visits all rows again.
+        if let Some(pass) = txn.pass() {
+            pass.repeat();
+        }
         Self {
             txn,
             rows: TableCursor::new(digest, STEP_ROWS),

@@ -193,10 +193,18 @@ impl Scrubber {
     /// Verifies the checksums of the database's pages, and reports the damage if a page in use may be affected.
     /// Mismatches in unused pages are ignored. Damage in use is also reported to the backend.
     fn scrub_database(&mut self, report: &mut Report) -> Result<(), Stopped> {
+        let file_bytes = self.cluster.live.backend().sizes().file_bytes;
+        let pass = self
+            .cluster
+            .live
+            .backend()
+            .passes()
+            .begin("scrub", file_bytes);
         let mut position = Some(0);
         let mut first_suspect = None;
         let mut suspect_count = 0;
         while let Some(from) = position {
+            pass.set_done(from);
             let step = self
                 .cluster
                 .live

@@ -121,7 +121,12 @@ impl StateSummaries {
         lengthen_time_slice();
         let mut throttle = Throttle::new(self.cluster.view.clone());
         let mut step_start = Instant::now();
+        let backend = self.cluster.live.backend();
+        let pass = backend
+            .passes()
+            .begin("comparison", backend.sizes().in_use_bytes);
         let summary = capture.summarize(&self.cluster.live.reader(), STEP_BYTES, || {
+            pass.advance(STEP_BYTES as u64);
             thread::sleep(throttle.delay_after(step_start.elapsed()));
             step_start = Instant::now();
         });

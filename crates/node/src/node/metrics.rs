@@ -11,7 +11,7 @@ use crate::config::Config;
 use crate::extras::MetricsSource;
 use crate::healing::{repair, scrub, survivor};
 use crate::peers;
-use crate::report::turns;
+use crate::report::{passes, turns};
 
 /// Returns the sources of all metrics of a node.
 pub(super) fn sources(node: &Node, config: &Config) -> Vec<MetricsSource> {
@@ -32,6 +32,7 @@ pub(super) fn sources(node: &Node, config: &Config) -> Vec<MetricsSource> {
             peers::render_foreign_peers(&view, &transport, text);
             scrub::render_metrics(&view, text);
             render_damage(&live, text);
+            passes::render_metrics(&live.backend(), text);
             render_audit(&insight, text);
             turns::render_metrics(&insight.stalls, text);
         }),

@@ -32,6 +32,7 @@ use crate::peers::{
     PeerCapabilities, PeerConnections, UnansweredRequests,
 };
 use crate::queue::{LocalClient, Queue};
+use crate::report::passes;
 use crate::storage::snapshot::{NoSource, SnapshotEncoder, SnapshotReceiver};
 use crate::storage::warm_up::WarmUp;
 use crate::tasks::{self, Workers};
@@ -168,6 +169,10 @@ fn start_tasks(config: &Config, peers: &Peers, topics: &Topics, checker: HashChe
             .cluster_clock
             .clone()
             .follow(cluster.transport.clone()),
+    );
+    cluster.start(
+        tasks::PASSES,
+        passes::watch(cluster.live.clone(), tasks::PASSES.period),
     );
     cluster.start(tasks::REACHABILITY, wait_until_reached(client()));
     if extras.refuses_when_behind {

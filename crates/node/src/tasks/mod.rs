@@ -73,6 +73,8 @@ pub(crate) const REACHABILITY: Periodic = every(1_000, "reachability");
 pub(crate) const CLOCK: Periodic = every(1_000, "clock");
 /// Checks whether this member keeps up with its leader.
 pub(crate) const LAG: Periodic = every(quorate_core::LAG_CHECK_MS, "lag");
+/// Logs the progress of long passes over the database.
+pub(crate) const PASSES: Periodic = every(10_000, "passes");
 /// Warns if `--max-learners` would prevent a rejoin.
 pub(crate) const LEARNER_LIMIT: Periodic = every(1_000, "learner-limit");
 /// Requests the promotion of this learner once it has caught up.

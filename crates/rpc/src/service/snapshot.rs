@@ -51,7 +51,8 @@ pub(super) async fn serve(
         .header_since_3_8()
         .map(|header| context.whole_header(header.revision));
     let txn = context.handles.live.backend().read();
-    let mut sizer = BboltSizer::new(txn.map_err(|e| image_error_status(e.into()))?);
+    let txn = txn.map_err(|e| image_error_status(e.into()))?;
+    let mut sizer = BboltSizer::new(txn.into_pass("snapshot for a client"));
     // The first pass measures the image, because each message carries the number of remaining bytes.
     loop {
         let (returned_sizer, has_more) = background

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use quorate_archive::{
-    Archive, Archived, Error, Rehearsal, Rehearsed, ReplayOptions, Timeline, last_rehearsal,
+    Archive, Archived, Error, Rehearsal, Rehearsed, ReplayOptions, Stage, Timeline, last_rehearsal,
     note_rehearsal,
 };
 use quorate_background::{Throttle, lower_thread_priority};
@@ -193,11 +193,23 @@ impl Rehearser {
             }
             self.shared.state().phase == Phase::Running
         };
+        // The download, the load and the entries count as a third each.
+        let size_bytes = self.live.backend().sizes().in_use_bytes;
+        let pass = self
+            .live
+            .backend()
+            .passes()
+            .begin("restore rehearsal", 3 * size_bytes);
+        let on_progress = |stage| match stage {
+            Stage::Download(bytes) => pass.set_done(bytes.min(size_bytes)),
+            Stage::Load => pass.set_done(size_bytes),
+            Stage::Apply(_) | Stage::Write(..) => pass.set_done(2 * size_bytes),
+        };
         let options = ReplayOptions {
             disk: &(Arc::new(NoSyncDisk(self.disk.clone())) as Arc<dyn Disk>),
             dir: &self.dir,
             checks_digests: true,
-            on_progress: &|_| {},
+            on_progress: &on_progress,
             goes_on: &goes_on,
         };
         let failed = |error| {

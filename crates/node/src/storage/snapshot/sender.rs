@@ -53,6 +53,7 @@ impl SnapshotEncoder {
     /// redundancy.
     fn open(&self, txn: ReadTxn, wanted: WantedData) -> io::Result<OpenedSnapshot> {
         lengthen_time_slice();
+        let txn = txn.into_pass("snapshot for a member");
         match wanted {
             // Quorate members get rows even if the transport asks for an image after a failed transfer: every release
             // reads rows, and an image needs twice the disk space on the follower.

@@ -22,19 +22,23 @@ const EXTEND_TIMEOUT: &str = "EXTEND_TIMEOUT_USEC=90000000";
 const PROGRESS_TICKS_MIN: u64 = 10;
 /// Traffic of the disk in one interval that counts as progress.
 const PROGRESS_BYTES_MIN: u64 = 256 << 10;
+/// Number of intervals with progress after which the next line is logged.
+const INTERVALS_PER_LINE: u64 = 5;
 
-/// Extends the time limit of the start while the process works, until this is dropped. So the limit ends a member that
-/// waits for a quorum, but not one that converts, reads or receives a large database.
+/// Logs the progress of the start and extends its time limit while the process works, until this is dropped. So the limit ends a
+/// member that waits for a quorum, but not one that converts, reads or receives a large database.
 pub struct StartProgress {
     _stop: Sender<()>,
 }
 
 impl StartProgress {
-    /// Starts to report progress. Returns `None` if `NOTIFY_SOCKET` is not set, or if no thread can be started.
+    /// Starts to report progress. Returns `None` if no thread can be started.
     pub fn report() -> Option<Self> {
-        let socket = env::var_os(SOCKET).filter(|socket| !socket.is_empty())?;
+        let socket = env::var_os(SOCKET).filter(|socket| !socket.is_empty());
         let (stop, stopped) = channel();
-        let run = move || extend_while_working(&socket, &stopped, PROGRESS_INTERVAL, Work::so_far);
+        let run = move || {
+            report_while_working(socket.as_deref(), &stopped, PROGRESS_INTERVAL, Work::so_far)
+        };
         let builder = thread::Builder::new().name("start-progress".to_owned());
         builder.spawn(run).ok().map(|_| Self { _stop: stop })
     }
@@ -66,21 +70,33 @@ impl Work {
     }
 }
 
-/// Extends the time limit after each `interval` in which `work` has grown enough, until `stopped` is closed.
-fn extend_while_working(
-    socket: &OsStr,
+/// Reports each `interval` in which `work` has grown enough, until `stopped` is closed.
+fn report_while_working(
+    socket: Option<&OsStr>,
     stopped: &Receiver<()>,
     interval: Duration,
     mut work: impl FnMut() -> Work,
 ) {
     let mut before = work();
+    let mut intervals = 0;
     while stopped.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
         let now = work();
         if now.processor_ticks >= before.processor_ticks + PROGRESS_TICKS_MIN
             || now.disk_bytes >= before.disk_bytes + PROGRESS_BYTES_MIN
         {
-            // A failure is not logged here, because `notify_systemd` reports a socket that does not work.
-            let _ = send(socket, EXTEND_TIMEOUT);
+            if let Some(socket) = socket {
+                // A failure is not logged here, because `notify_systemd` reports a socket that does not work.
+                let _ = send(socket, EXTEND_TIMEOUT);
+            }
+            intervals += 1;
+            if intervals % INTERVALS_PER_LINE == 0 {
+                let seconds = now.processor_ticks / 100;
+                tracing::info!(
+                    "cpu-seconds" = seconds,
+                    "disk-bytes" = now.disk_bytes,
+                    "the start is making progress"
+                );
+            }
         }
         before = now;
     }
@@ -129,7 +145,7 @@ mod tests {
             (202, 1 << 30),
         ]
         .into_iter();
-        extend_while_working(path.as_os_str(), &stopped, Duration::ZERO, || {
+        report_while_working(Some(path.as_os_str()), &stopped, Duration::ZERO, || {
             let (processor_ticks, disk_bytes) = samples.next().unwrap();
             stop.take_if(|_| samples.len() == 0);
             Work {

@@ -63,7 +63,7 @@
 //! | `traces` | sends spans to the collector, if tracing is enabled |
 //! | `profile` | records and encodes a profile; it exists only while needed |
 //! | `mlock` | keeps the database file in RAM, with `--memory-mlock` |
-//! | `start-progress` | extends the time limit of the service manager while the start works; it ends when the member is ready |
+//! | `start-progress` | logs the progress of the start, and extends the time limit of the service manager; it ends when the member is ready |
 //! | `signals` | waits for SIGTERM and SIGINT |
 
 mod api_options;

@@ -75,6 +75,8 @@ pub struct Server {
     health_port: u16,
     /// Peer ports of all members, if there are several. They use the certificates of the clients.
     cluster_ports: Vec<u16>,
+    /// True if it joins a cluster that exists.
+    is_joining: bool,
     process: Arc<Mutex<Process>>,
     dir: TempDir,
 }
@@ -115,6 +117,23 @@ impl Server {
         Ok(members)
     }
 
+    /// Returns a stopped server that joins this sole member without TLS, once its [`peer_url`](Self::peer_url) has been added.
+    ///
+    /// # Errors
+    /// Returns an error if its directory cannot be created.
+    pub fn prepare_second_member(&self) -> Outcome<Self> {
+        let mut second = Self::new(self.options.clone())?;
+        second.cluster_ports = vec![self.peer_port, second.peer_port];
+        second.is_joining = true;
+        Ok(second)
+    }
+
+    /// Returns the URL for peers, if they use no TLS.
+    #[must_use]
+    pub fn peer_url(&self) -> String {
+        format!("http://127.0.0.1:{}", self.peer_port)
+    }
+
     fn new(options: ServerOptions) -> Outcome<Self> {
         let server = Self {
             dir: TempDir::with_prefix_in("quorate-bench-", &options.parent)?,
@@ -124,6 +143,7 @@ impl Server {
             http_port: free_port(),
             health_port: free_port(),
             cluster_ports: Vec::new(),
+            is_joining: false,
             process: Arc::default(),
         };
         let process = Arc::downgrade(&server.process);
@@ -369,6 +389,10 @@ impl Server {
                     self.options.quota_bytes
                 ))
                 .args(http_flag)
+                .args(
+                    self.is_joining
+                        .then_some("--initial-cluster-state=existing"),
+                )
                 .arg("--log-level=error");
         })?)
     }

@@ -208,6 +208,18 @@ fn control_plane_gets_its_events_and_no_call_fails() -> Outcome<()> {
 }
 
 #[test]
+fn all_operations_on_a_large_database_complete() -> Outcome<()> {
+    let output = Command::new(env!("CARGO_BIN_EXE_compare"))
+        .args("size --server quorate --only 20 --scale 0.001 --quorate".split(' '))
+        .arg(Binary::quorate()?.path())
+        .output()?;
+    assert!(output.status.success(), "{output:?}");
+    let table = String::from_utf8(output.stdout)?;
+    assert!(table.contains("| new member |"), "{table}");
+    Ok(())
+}
+
+#[test]
 fn all_workloads_on_aged_data_complete() -> Outcome<()> {
     let output = Command::new(env!("CARGO_BIN_EXE_compare"))
         .args("aged --server quorate --scale 0.01 --quorate".split(' '))

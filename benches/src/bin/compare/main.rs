@@ -20,6 +20,7 @@ mod report;
 mod resets;
 mod scale;
 mod shadow;
+mod size;
 mod tool;
 mod twin;
 mod v2;
@@ -28,7 +29,7 @@ use quorate_benches::Outcome;
 
 type Benchmark = fn() -> Outcome<()>;
 
-const BENCHMARKS: [(&str, Benchmark); 17] = [
+const BENCHMARKS: [(&str, Benchmark); 18] = [
     ("aged", aged::main),
     ("archive", archive::main),
     ("backups", backups::main),
@@ -44,6 +45,7 @@ const BENCHMARKS: [(&str, Benchmark); 17] = [
     ("resets", resets::main),
     ("scale", scale::main),
     ("shadow", shadow::main),
+    ("size", size::main),
     ("twin", twin::main),
     ("v2", v2::main),
 ];

@@ -1,12 +1,15 @@
 //! Tests of a follower that receives a snapshot, in either format.
 
 use std::fs;
+use std::ops::Range;
 
 use quorate_integration_tests::cluster::{Cluster, LinkMode, LinkRules, Place};
 use quorate_integration_tests::polling::eventually;
-use quorate_integration_tests::requests::{key_watcher, put_request, watch_request};
+use quorate_integration_tests::requests::{key_watcher, put_op, put_request, watch_request};
 use quorate_integration_tests::{Binary, Client, Failure, runtime};
-use quorate_proto::etcdserverpb::{HashRequest, HashResponse, PutResponse, WatchResponse};
+use quorate_proto::etcdserverpb::{
+    HashRequest, HashResponse, PutResponse, TxnRequest, TxnResponse, WatchResponse,
+};
 use tokio::time::timeout;
 
 use crate::launch::{cluster_of, quorate, start_cluster};
@@ -33,6 +36,29 @@ fn catch_up(cluster: &mut Cluster, leader: Place, behind: Place) {
     cluster.begin_start(behind).unwrap();
     cluster.end_start(behind).unwrap();
     cluster.converge().unwrap();
+}
+
+/// Puts a value of 1 MiB for each number.
+fn put_mebibytes(cluster: &Cluster, place: Place, numbers: Range<u8>) {
+    for n in numbers {
+        let put = put_request(format!("large/{n}"), vec![n; 1 << 20]);
+        let _: PutResponse = eventually("a put", || {
+            Ok(cluster.call(place, "KV/Put", put.clone())?)
+        });
+    }
+}
+
+/// Appends entries of 1 MiB that store nothing. A member that has missed more bytes than the database has gets a snapshot.
+fn outgrow_database(cluster: &Cluster, place: Place, count: usize) {
+    let txn = TxnRequest {
+        failure: vec![put_op("never", vec![0; 1 << 20])],
+        ..TxnRequest::default()
+    };
+    for _ in 0..count {
+        let _: TxnResponse = eventually("a txn", || {
+            Ok(cluster.call(place, "KV/Txn", txn.clone())?)
+        });
+    }
 }
 
 fn wait_for_sent_line(cluster: &Cluster, leader: Place, behind: Place, form: &str) {
@@ -104,6 +130,62 @@ fn snapshots_to_and_from_etcd_members_are_sent_as_images() {
     cluster.remove(other).unwrap();
     cluster.add(other, None, false).unwrap();
     assert_equal_databases(&cluster);
+}
+
+const FROM_WAL: &str = "sending entries from the WAL";
+const SNAPSHOT: &str = "\"sending database snapshot\"";
+
+/// Lets a follower miss more entries than its leader keeps in memory, but fewer bytes than the database has.
+fn check_catch_up_from_wal(follower: Binary) {
+    let _machine_share = share_machine();
+    let mut cluster = cluster_of(vec![quorate(), quorate(), follower], &SMALL_LOG);
+    let [leader, _, behind] = [0, 1, 2];
+    put_mebibytes(&cluster, leader, 0..8);
+    cluster.converge().unwrap();
+    catch_up(&mut cluster, leader, behind);
+    wait_for_line(&cluster, leader, &[FROM_WAL]);
+    assert_eq!(cluster.log(leader).matches(SNAPSHOT).count(), 0);
+}
+
+#[test]
+fn follower_of_a_large_database_needs_no_snapshot_after_a_restart() {
+    check_catch_up_from_wal(quorate());
+}
+
+#[test]
+#[ignore = "needs a real etcd"]
+fn etcd_follower_gets_its_entries_from_the_wal() {
+    check_catch_up_from_wal(Binary::etcd().unwrap());
+}
+
+#[test]
+#[cfg_attr(not(feature = "optimized"), ignore = "needs the profile ci")]
+fn writes_beyond_the_memory_budget_cause_no_second_snapshot() {
+    let _machine_share = share_machine();
+    // With this limit, the log in memory has at most 11 MiB.
+    let flags = [SMALL_LOG[0], SMALL_LOG[1], "--memory-limit=64MiB"];
+    let mut cluster = start_cluster(&flags);
+    let (leader, behind) = leader_and_follower(&cluster);
+    cluster.kill(behind).unwrap();
+    put_mebibytes(&cluster, leader, 0..40);
+    outgrow_database(&cluster, leader, 16);
+    fill(&cluster, leader, MISSED);
+    cluster
+        .network()
+        .set(leader, behind, LinkRules::slow(400, 0));
+    cluster.begin_start(behind).unwrap();
+    wait_for_line(&cluster, leader, &[SNAPSHOT]);
+    put_mebibytes(&cluster, leader, 40..70);
+    fill(&cluster, leader, MISSED);
+    let leader_log = cluster.log(leader);
+    assert!(
+        !leader_log.contains("\"sent database snapshot\""),
+        "{leader_log}"
+    );
+    cluster.network().heal();
+    cluster.end_start(behind).unwrap();
+    assert_equal_databases(&cluster);
+    assert_eq!(cluster.log(leader).matches(SNAPSHOT).count(), 1);
 }
 
 /// Unlike etcd 3.7, version 3.6 also takes the members from the snapshot message, and applies membership changes to these.
@@ -256,12 +338,8 @@ fn snapshot_transfer_keeps_its_cpu_share() {
     let (leader, behind) = leader_and_follower(&cluster);
     cluster.kill(behind).unwrap();
     // The snapshot exceeds the buffers of the slow link, so both threads stay.
-    for n in 0..32 {
-        let put = put_request(format!("large/{n}"), vec![n; 1 << 20]);
-        let _: PutResponse = eventually("a put", || {
-            Ok(cluster.call(leader, "KV/Put", put.clone())?)
-        });
-    }
+    put_mebibytes(&cluster, leader, 0..32);
+    outgrow_database(&cluster, leader, 16);
     fill(&cluster, leader, MISSED);
     let slow = LinkRules::slow(400, 0);
     (0..3)

@@ -56,6 +56,18 @@ fn periodic_check_waits_for_the_hashes_of_its_peers() {
 }
 
 #[test]
+fn log_and_doctor_show_the_progress_of_a_long_pass() {
+    let mut site = site_with_held_reads();
+    fs::File::create(site.shelf(HOLD)).unwrap();
+    site.serve(&ALL, &["--corrupt-check-time=1s"]);
+    wait_until("a line about the hash", || {
+        count_logged(&site, r#""pass":"hash""#) > 0
+    });
+    let report = site.ctl(0, "doctor");
+    assert!(report.contains("A hash is in progress on m"), "{report}");
+}
+
+#[test]
 fn repair_waits_for_hashes_that_take_minutes() {
     let mut site = site_with_held_reads();
     flip_marks(&site.data_dir(0).join("member/snap/db"));

@@ -125,7 +125,7 @@ impl Search {
     }
 
     /// Returns the best route. If there is none, it looks inside runs for the positions to which nothing else leads. A timeline that
-    /// has lost its first base may begin there.
+    /// has lost its first base may begin there, and a goal may lie there if the next segment is damaged.
     fn find_route(
         &mut self,
         archive: &Archive,
@@ -138,8 +138,9 @@ impl Search {
         let mut reached = BTreeSet::from_iter(edges.iter().map(|edge| edge.run.span.end.position));
         reached.extend(self.bases.iter().map(|base| base.name.end.position));
         let starts = edges.iter().map(|edge| edge.run.span.from);
-        let unreached = starts.filter(|start| !reached.contains(start));
-        let indexes = BTreeSet::from_iter(unreached.map(|start| start.index));
+        let wanted = starts.chain(goal.ends.iter().copied());
+        let unreached = wanted.filter(|position| !reached.contains(position));
+        let indexes = BTreeSet::from_iter(unreached.map(|position| position.index));
         self.unfold(archive, edges, |edge| {
             let SegmentName { from, end, .. } = edge.run.span;
             let last_before_end = indexes.range(..end.position.index).next_back();

@@ -30,6 +30,7 @@ const EXEMPT: &[&str] = &[
     // Parts of other messages.
     "at byte {offset}",
     ": expected {:#x}",
+    "set --survivor to that member",
     // A defragmentation fails, and the member keeps running.
     "defragmentation is already",
     "faster than it can be defragmented",

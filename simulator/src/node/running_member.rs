@@ -187,6 +187,10 @@ impl RunningMember {
         let Some(mut job) = self.compaction.take() else {
             return Ok(true);
         };
+        // A member does that with a large database.
+        if job.revision() % 4 == 3 {
+            job.skip_hash();
+        }
         match job.step() {
             Ok(CompactionProgress::Done(_)) => {
                 self.member.handle_compacted();

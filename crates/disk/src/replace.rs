@@ -186,6 +186,21 @@ pub fn remove_leftovers(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<PathBuf>>
     Ok(leftovers)
 }
 
+/// Does the same as [`remove_leftovers`] for one file.
+///
+/// # Errors
+/// Any I/O error.
+pub fn remove_leftovers_of(disk: &dyn Disk, path: &Path) -> io::Result<()> {
+    let is_its = |leftover: &&PathBuf| {
+        original_of(leftover).is_some_and(|of| of.file_name() == path.file_name())
+    };
+    let leftovers = leftovers(disk, directory_of(path))?;
+    leftovers
+        .iter()
+        .filter(is_its)
+        .try_for_each(|leftover| disk.remove_file(leftover))
+}
+
 /// Returns the staged and the displaced versions of the files that exist in `dir`.
 ///
 /// # Errors

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_backend::{Applied, Backend, CONSISTENT_INDEX_KEY, TERM_KEY, Table, TableRow};
-use quorate_disk::replace::rename_over;
+use quorate_disk::replace::{remove_leftovers_of, rename_over};
 use quorate_disk::{Disk, File, OpenMode};
 use quorate_snap::{HashStatus, ImageHash, ImageReader};
 
@@ -365,12 +365,19 @@ pub fn install_image_with(
     };
     import_image_with(&image, &backend, import, pipeline)?;
     drop(backend);
-    disk.resolve(&finished)
-        .and_then(|target| rename_over(&**disk, &unfinished, &target))
-        .map_err(io_error_at(&finished))?;
+    replace_database(&**disk, &unfinished, &finished).map_err(io_error_at(&finished))?;
     disk.remove_file(&image_path)
         .map_err(io_error_at(&image_path))?;
     Backend::open(disk.clone(), &finished, options).map_err(ImageError::Backend)
+}
+
+/// Renames the database of a snapshot over the one at `path`. If that is a symbolic link, it stays, and its target is replaced.
+fn replace_database(disk: &dyn Disk, new: &Path, path: &Path) -> io::Result<()> {
+    let target = disk.resolve(path)?;
+    rename_over(disk, new, &target)?;
+    // A failed defragmentation may have left copies of the old database. If this fails, the next start removes them.
+    let _ = remove_leftovers_of(disk, &target);
+    Ok(())
 }
 
 /// Replaces the database with the one loaded from a received row snapshot, and opens it. Returns `None` if there is
@@ -401,10 +408,7 @@ pub fn install_rows(
         });
     }
     drop(backend);
-    // The database's name may be a symbolic link. The link stays, and its target is replaced.
-    disk.resolve(&finished)
-        .and_then(|target| rename_over(&**disk, &received, &target))
-        .map_err(io_error_at(&finished))?;
+    replace_database(&**disk, &received, &finished).map_err(io_error_at(&finished))?;
     let image = snap_dir.join(image_file(index));
     if disk.exists(&image).map_err(io_error_at(&image))? {
         disk.remove_file(&image).map_err(io_error_at(&image))?;

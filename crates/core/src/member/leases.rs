@@ -224,6 +224,10 @@ impl Member {
     /// more leases may have expired, records that in `revoke_backlog`, so that `continue_revoking` proposes the next
     /// batch.
     pub(super) fn revoke_expired_leases(&mut self, entries: &mut Vec<Entry>) {
+        // Raft drops all proposals during a transfer, which may fail.
+        if self.node.raft.lead_transferee.is_some() {
+            return;
+        }
         if !self.has_recent_quorum() {
             return;
         }

@@ -190,3 +190,16 @@ fn leader_with_a_full_backlog_holds_back_the_writes_of_a_faster_follower() {
         assert!(matches!(world.wait(token, 1_000), SubmitResult::Applied(_)));
     }
 }
+
+#[test]
+fn lease_that_ends_during_a_failed_transfer_is_revoked_right_after_it() {
+    let (mut world, leader) = with_lease(Limits::default(), 2);
+    let deaf = 1 + leader % 3;
+    world.run_ms(1_900);
+    world.isolate(deaf, true, true);
+    let target = world.machine(deaf).member_id;
+    world.submit_request(leader, |token| Submission::MoveLeader { token, target });
+    world.run_ms(Limits::default().election_ms() + 500);
+    assert_eq!(world.leader(), Some(leader));
+    assert_eq!(world.member(leader).stores().lessor.leases(), []);
+}

@@ -24,8 +24,9 @@ use crate::failure::{Failure, Outcome};
 use crate::go::duration;
 use crate::terminal::{escape_line, print_error};
 
-/// Time limit of a promotion unless `--command-timeout` is given. Both sides hash all their data.
-const PROMOTE_TIMEOUT: Duration = Duration::from_secs(600);
+/// Time limit of the restart after a promotion, unless `--command-timeout` is given. The promotion itself has none, because both sides
+/// hash all their data.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(600);
 /// Pause between two looks at a member that restarts.
 const RESTART_POLL: Duration = Duration::from_millis(50);
 /// gRPC codes of a member that serves: `InvalidArgument`, `PermissionDenied`, `FailedPrecondition` and `Unauthenticated`.
@@ -45,12 +46,12 @@ pub(super) async fn status(invocation: Invocation) -> Outcome {
 /// Runs `shadow promote`, and waits until the member has restarted as an ordinary one.
 pub(super) async fn promote(invocation: Invocation) -> Outcome {
     let ctx = connect(invocation).await?;
-    // The status is read first, so that an unreachable member is reported after the normal timeout, not
-    // `PROMOTE_TIMEOUT`. It also shows whether to warn about missing passwords below.
+    // The status is read first, so that an unreachable member is reported after the normal timeout.
+    // It also shows whether to warn about missing passwords below.
     let status = ask_status(&ctx, ctx.deadline()).await.map_err(failure)?;
     let deadline = match ctx.flags.is_given("command-timeout") {
         true => ctx.deadline(),
-        false => Instant::now().checked_add(PROMOTE_TIMEOUT),
+        false => None,
     };
     let request = ShadowPromoteRequest {
         force: ctx.flags.bool("force"),
@@ -60,6 +61,7 @@ pub(super) async fn promote(invocation: Invocation) -> Outcome {
         .client
         .call(&path, &request, deadline, RetryPolicy::NonRepeatable);
     let promoted: ShadowPromoteResponse = call.await.map_err(failure)?;
+    let deadline = deadline.or(Instant::now().checked_add(RESTART_TIMEOUT));
     wait_for_restart(&ctx, deadline).await?;
     print_either(&ctx, promoted, || describe_promotion(promoted));
     if request.force && status.lacks_passwords {

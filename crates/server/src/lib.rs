@@ -64,6 +64,7 @@
 //! | `profile` | records and encodes a profile; it exists only while needed |
 //! | `mlock` | keeps the database file in RAM, with `--memory-mlock` |
 //! | `start-progress` | logs the progress of the start, and extends the time limit of the service manager; it ends when the member is ready |
+//! | `key-index` | insert the rows of a large database into its key index, during a start |
 //! | `signals` | waits for SIGTERM and SIGINT |
 
 mod api_options;

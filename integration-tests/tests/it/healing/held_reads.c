@@ -12,6 +12,7 @@
 ssize_t pread64(int fd, void *buffer, size_t count, off64_t offset) {
     char thread[16] = {0};
     prctl(PR_GET_NAME, thread);
-    while (strncmp(thread, "jobs", 4) == 0 && access(getenv("HELD_READS"), F_OK) == 0) usleep(20000);
+    int is_job = strncmp(thread, "jobs", 4) == 0 || strncmp(thread, "blocking", 8) == 0;
+    while (is_job && access(getenv("HELD_READS"), F_OK) == 0) usleep(20000);
     return syscall(SYS_pread64, fd, buffer, count, offset);
 }

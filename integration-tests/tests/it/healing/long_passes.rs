@@ -4,12 +4,16 @@ use std::fs;
 use std::thread::sleep;
 use std::time::Duration;
 
-use quorate_integration_tests::polling::wait_until;
+use quorate_integration_tests::polling::{wait_for, wait_until};
+use quorate_integration_tests::requests::{put_op, txn_request};
+use quorate_integration_tests::{Client, ctl, runtime};
+use quorate_proto::etcdserverpb::TxnResponse;
 
 use super::flip_marks;
 use super::repair::REPAIRED;
 use super::site::{ALL, Site};
 use crate::c_compiler::compile_library;
+use crate::launch::new_member;
 
 const HOLD: &str = "hold";
 const CHECKED: &str = "finished peer corruption check";
@@ -67,17 +71,50 @@ fn log_and_doctor_show_the_progress_of_a_long_pass() {
     assert!(report.contains("A hash is in progress on m"), "{report}");
 }
 
+/// The reads are held several times longer than any request between members, or any call of a shadow, may take.
 #[test]
-fn repair_waits_for_hashes_that_take_minutes() {
+fn repair_check_and_shadow_wait_for_passes_that_take_minutes() {
     let mut site = site_with_held_reads();
+    site.serve(&ALL, &[]);
+    put_small_values(&site);
+    site.put(0, "last");
+    site.expect_key(&ALL, "last");
+    for n in ALL {
+        site.server(n).terminate().unwrap();
+    }
     flip_marks(&site.data_dir(0).join("member/snap/db"));
-    site.serve(&[1, 2], &[]);
     fs::File::create(site.shelf(HOLD)).unwrap();
+    site.serve(&[1, 2], &["--corrupt-check-time=1s"]);
     site.start(&[0], &[]);
+    let shadow = new_member(&[&format!("--shadow-of={}", site.endpoint(1))]);
+    let _shadow_server = shadow.spawn().unwrap();
     sleep(Duration::from_secs(250));
     assert_eq!(count_logged(&site, REPAIRED), 0);
+    assert_eq!(count_logged(&site, CHECKED), 0);
+    assert!(site.log(1).contains(r#""pass":"snapshot for a client""#));
     fs::remove_file(site.shelf(HOLD)).unwrap();
     site.wait_logged(0, REPAIRED);
     assert_eq!(count_logged(&site, "comparing hashes before a repair"), 1);
     site.expect_key(&ALL, "last");
+    wait_until("a check", || count_logged(&site, CHECKED) > 0);
+    wait_for("following", || ctl(&shadow.endpoint(), "shadow status"));
+    assert!(
+        !shadow.log().contains("deadline exceeded"),
+        "{}",
+        shadow.log()
+    );
+}
+
+/// Puts more small values than the cache of pages holds. A snapshot must read them before its first byte.
+fn put_small_values(site: &Site) {
+    runtime().unwrap().block_on(async {
+        let client = Client::connect(&site.endpoint(0)).await.unwrap();
+        for txn in 0..300 {
+            let puts = (0..100).map(|put| put_op(format!("small/{txn}/{put}"), vec![b'x'; 400]));
+            let _: TxnResponse = client
+                .call("KV/Txn", txn_request(puts.collect()))
+                .await
+                .unwrap();
+        }
+    });
 }

@@ -4,9 +4,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use memchr::memmem;
+use quorate_core::rows_file;
 use quorate_disk::SimDisk;
 use quorate_proto::etcdserverpb::RangeRequest;
-use quorate_wal::Wal;
+use quorate_wal::{Recovered, Wal};
 
 use super::host::Host;
 use super::{CheckResult, Run};
@@ -57,17 +58,33 @@ fn writes_in_file(disk: &SimDisk, path: &Path) -> Vec<u64> {
     writes_in(&disk.peek(path).unwrap_or_default()).collect()
 }
 
-/// Returns the writes in a log. If it does not open, these are all that its segments show.
-fn writes_in_log(machine: &Machine, disk: &SimDisk, dir: &Path, entries: Entries) -> Vec<u64> {
-    let copy = SimDisk::new(0);
+fn segments_in(disk: &SimDisk, dir: &Path) -> Vec<PathBuf> {
     let mut segments = paths_in(disk, dir);
     segments.retain(|path| is_named(path, ".wal"));
-    for path in &segments {
+    segments
+}
+
+/// Returns the content of a log, if a copy of it opens.
+fn read_log(machine: &Machine, disk: &SimDisk, dir: &Path) -> Option<Recovered> {
+    let copy = SimDisk::new(0);
+    for path in segments_in(disk, dir) {
         let name = Path::new("/").join(path.file_name().unwrap_or_default());
-        let _ = copy.poke(&name, disk.peek(path).unwrap_or_default());
+        let _ = copy.poke(&name, disk.peek(&path).unwrap_or_default());
     }
-    let Ok((_, log)) = Wal::open(Arc::new(copy), Path::new("/"), machine.limits.wal_options())
-    else {
+    let opened = Wal::open(Arc::new(copy), Path::new("/"), machine.limits.wal_options());
+    opened.ok().map(|(_, log)| log)
+}
+
+/// Returns true if the log begins at the received state in this file.
+fn is_marked(machine: &Machine, disk: &SimDisk, path: &Path) -> bool {
+    let mark = read_log(machine, disk, &Machine::wal_dir()).and_then(|log| log.snapshot);
+    mark.is_some_and(|mark| path.ends_with(rows_file(mark.index)))
+}
+
+/// Returns the writes in a log. If it does not open, these are all that its segments show.
+fn writes_in_log(machine: &Machine, disk: &SimDisk, dir: &Path, entries: Entries) -> Vec<u64> {
+    let Some(log) = read_log(machine, disk, dir) else {
+        let segments = segments_in(disk, dir);
         let writes = segments.iter().flat_map(|path| writes_in_file(disk, path));
         return writes.collect();
     };
@@ -92,6 +109,8 @@ fn holdings_on(machine: &Machine, disk: &SimDisk, entries: Entries) -> Holdings 
     let mut files = paths_in(disk, &Path::new(DATA_DIR).join("member"));
     files.extend(paths_in(disk, &Machine::snap_dir()));
     files.retain(|path| is_named(path, "quorate.db") || is_named(path, "state.db"));
+    // A received state is this member's only from its mark in the log on.
+    files.retain(|path| !is_named(path, "state.db") || is_marked(machine, disk, path));
     let mut logs = paths_in(disk, &Machine::wal_dir());
     logs.retain(|path| is_named(path, "replaced"));
     logs.push(Machine::wal_dir());

@@ -40,6 +40,8 @@ pub(super) struct Host {
     pub(super) room_percent: Option<u64>,
     /// The plan with which its last process was refused.
     pub(super) refusal: Option<Decision>,
+    /// Number of its last runs that have ended with its removal.
+    pub(super) removals: u32,
     /// Id under which it has found out, on this volume, that it has lost data.
     pub(super) lost_id: Option<MemberId>,
     /// True if it has exited with the advice to replace it, since the operator has last looked.
@@ -131,6 +133,7 @@ impl Host {
             shown: None,
             room_percent: None,
             refusal: None,
+            removals: 0,
             lost_id: None,
             asks_for_replacement: false,
             lists_asked_ms: BTreeMap::new(),

@@ -317,6 +317,11 @@ impl Run {
                 }
                 None => {}
             },
+            // A sole voter serves before it is told of its removal. Each exit advises to move the directory aside.
+            Plan::Exit if self.hosts[&number].removals > 1 => {
+                self.host(number).removals = 0;
+                self.swap_volume(number, SimDisk::new(self.now_ms));
+            }
             Plan::Refuse(Refusal::NoRoom) | Plan::Exit => self.host(number).room_percent = None,
             Plan::Refuse(Refusal::Barred) => {
                 let _ = self.hosts[&number]

@@ -22,6 +22,9 @@ const LIST_RETRY_MS: u64 = 2_000;
 /// Largest number of rounds of messages in one step. Members with different logs may never fall silent.
 const ROUNDS_MAX: usize = 40;
 
+/// Reason for the end of a removed member.
+pub(super) const REMOVED: &str = "it was removed";
+
 impl Run {
     /// Returns true if the member `id` of the cluster of the host `number` runs at `to`, and is reached there.
     fn is_peer_at(&self, number: u64, id: MemberId, to: u64) -> bool {
@@ -416,7 +419,7 @@ impl Run {
             true => LastFailure::Fatal,
             false => LastFailure::Removed,
         };
-        self.exit(number, last, "it was removed")
+        self.exit(number, last, REMOVED)
     }
 
     /// Returns the host of the leader that a member follows, which may be its own.
@@ -447,14 +450,19 @@ impl Run {
         states.is_some_and(|(own, its)| own.0 == its.0 && own.1 != its.1)
     }
 
+    /// Allows histories to mix if nothing tells a member's lineage from another one.
+    pub(super) fn note_unknown_lineage(&mut self, number: u64) {
+        let lineage = self.hosts[&number]
+            .member()
+            .and_then(|member| member.lineage());
+        self.may_mix |=
+            lineage.is_some_and(|l| !l.has_identity() && l.index > 0) || !self.has_handshakes;
+    }
+
     /// Compares states once a second, as the leader does. A member that differs begins a repair.
     pub(super) fn compare_with_leaders(&mut self) -> CheckResult {
         for number in self.numbers() {
-            let history = self.hosts[&number]
-                .member()
-                .and_then(|member| member.lineage());
-            self.may_mix |=
-                history.is_some_and(|h| !h.has_identity() && h.index > 0) || !self.has_handshakes;
+            self.note_unknown_lineage(number);
             let leader = self
                 .leader_of(number)
                 .filter(|_| self.now_ms.is_multiple_of(1_000));
@@ -463,7 +471,9 @@ impl Run {
             };
             let [own, its] = [number, leader].map(|n| self.hosts[&n].member().map(|m| m.lineage()));
             let why = format!("its state differs; it has {own:?}, and m{leader} has {its:?}");
-            if !self.may_mix {
+            // With another term at the same index, it has taken no entry of this leader, and is rejecting them.
+            let [own_term, its_term] = [own, its].map(|lineage| Some(lineage??.term));
+            if !self.may_mix && own_term == its_term {
                 let text = format!("m{number} follows m{leader}, and {why}");
                 return Err(Violation::new("histories do not mix", text));
             }

@@ -17,6 +17,7 @@ use quorate_transport::{Error, RejectReason};
 
 use super::holdings::Entries;
 use super::host::{Host, Process};
+use super::running::REMOVED;
 use super::{CheckResult, Run};
 use crate::check::Violation;
 use crate::node::{DATA_DIR, RunningMember, WALL_CLOCK_START_MS, machine_at, peer_url};
@@ -163,6 +164,7 @@ impl Run {
         self.note(&format!("m{number} fails with {last:?}: {why}"));
         self.expect_mistake(number, why)?;
         let host = self.host(number);
+        host.removals = if why == REMOVED { host.removals + 1 } else { 0 };
         let members = host
             .member()
             .map(|m| m.status().members())
@@ -414,6 +416,8 @@ impl Run {
         if self.has_slow_dials && self.random.one_in(3) {
             self.host(number).connected_ms = now_ms + SLOW_DIAL_MS;
         }
+        // Its leader may give it a lineage within this tick.
+        self.note_unknown_lineage(number);
         self.check_opened(number, plan)
     }
 

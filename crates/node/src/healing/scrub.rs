@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
-use quorate_backend::Finding;
+use quorate_backend::{Finding, Pass};
 use quorate_background::{Throttle, lower_thread_priority};
 use quorate_core::{MemberStatus, backend_path};
 use quorate_disk::{Disk as _, OpenMode, is_refusal};
@@ -45,6 +45,8 @@ struct Scrubber {
     stop: Receiver<()>,
     throttle: Throttle,
     step_begun: Instant,
+    /// Progress of the running round.
+    pass: Option<Pass>,
 }
 
 /// Result of a round.
@@ -75,6 +77,7 @@ pub(crate) fn start(
         stop,
         throttle: Throttle::new(cluster.view.clone()),
         step_begun: Instant::now(),
+        pass: None,
     };
     workers.spawn(tasks::SCRUB, move || {
         lower_thread_priority();
@@ -138,6 +141,13 @@ impl Scrubber {
         status.total_bytes = total_bytes;
         drop(status);
         self.step_begun = Instant::now();
+        self.pass = Some(
+            self.cluster
+                .live
+                .backend()
+                .passes()
+                .begin("scrub", total_bytes),
+        );
         let mut report = Report::default();
         self.scrub_log(&mut report);
         if !report.findings.is_empty() {
@@ -145,6 +155,7 @@ impl Scrubber {
             self.cluster.queue.push(Event::LogDamaged);
         }
         self.scrub_database(&mut report)?;
+        self.pass = None;
         for finding in &report.findings {
             tracing::error!(finding, "the scrub found damage");
         }
@@ -193,18 +204,10 @@ impl Scrubber {
     /// Verifies the checksums of the database's pages, and reports the damage if a page in use may be affected.
     /// Mismatches in unused pages are ignored. Damage in use is also reported to the backend.
     fn scrub_database(&mut self, report: &mut Report) -> Result<(), Stopped> {
-        let file_bytes = self.cluster.live.backend().sizes().file_bytes;
-        let pass = self
-            .cluster
-            .live
-            .backend()
-            .passes()
-            .begin("scrub", file_bytes);
         let mut position = Some(0);
         let mut first_suspect = None;
         let mut suspect_count = 0;
         while let Some(from) = position {
-            pass.set_done(from);
             let step = self
                 .cluster
                 .live
@@ -255,6 +258,9 @@ impl Scrubber {
     /// uses the disk for at most half of the time.
     fn pause(&mut self, read_bytes: u64) -> Result<(), Stopped> {
         self.cluster.view.scrub().read_bytes += read_bytes;
+        if let Some(pass) = &self.pass {
+            pass.advance(read_bytes);
+        }
         let worked = self.step_begun.elapsed();
         let pause = self.throttle.delay_after(worked).max(worked);
         self.sleep(pause)?;

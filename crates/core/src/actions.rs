@@ -312,6 +312,16 @@ pub enum LogEvent {
         /// Id of the member that raised the alarm.
         id: u64,
     },
+    /// The entries after a member's snapshot are no longer kept for it, so it will get another snapshot.
+    #[doc(hidden)]
+    SnapshotOutrun {
+        /// The member.
+        member: MemberId,
+        /// Size of those entries in bytes.
+        kept_bytes: u64,
+        /// Free space of the disk in bytes.
+        free_bytes: u64,
+    },
     /// A configuration change was applied.
     ConfigurationChanged {
         /// Voters after the change.

@@ -5,9 +5,11 @@
 //! | any | they are at most `--snapshot-catchup-entries`, or smaller than a database that is not small |
 //! | has been sent a snapshot, and has not caught up since | they are smaller than the database, or than [`Bounds::held_bytes`] |
 //!
-//! They never take more than a quarter of the free space. A member beyond these limits needs a snapshot, so nothing is kept for it.
+//! They leave two thirds of the space that would be free without them, or a quarter after a snapshot. A member beyond these limits needs
+//! a snapshot, so nothing is kept for it.
 //!
-//! Followers keep entries too, because they may lead later. They assume that a connected member is current.
+//! Followers keep entries too, because they may lead later. They do not know how far another member is. So they take it for current once it
+//! has been connected, under a leader, for as long as a slow member needs to catch up.
 //!
 //! [`Bounds::held_bytes`]: crate::Bounds::held_bytes
 use std::collections::BTreeMap;
@@ -18,12 +20,13 @@ use quorate_wal::{LastCommitted, LogReader};
 use raft::Progress;
 
 use super::Member;
+use crate::actions::LogEvent;
 use crate::raft_conversion::wal_entry_to_raft;
 
 /// Most unacknowledged messages to a follower that gets its entries from the WAL. They share no memory with the log.
 const READ_INFLIGHT_MESSAGES: usize = 32;
-/// Divisor of the free space. The quotient is the largest size of the kept entries.
-const FREE_SPACE_DIVISOR: u64 = 4;
+/// Least rate at which a member is expected to catch up.
+const SLOWEST_BYTES_PER_MS: u64 = 1 << 10;
 
 /// The entries that other members need.
 #[derive(Debug, Default)]
@@ -44,6 +47,8 @@ struct Need {
     after: u64,
     /// True from a snapshot until the member has caught up.
     has_snapshot: bool,
+    /// Time from which a follower takes the member for current.
+    current_from_ms: u64,
 }
 
 /// A read of entries for a follower.
@@ -101,6 +106,7 @@ impl CatchUp {
         let need = Need {
             after: index,
             has_snapshot: true,
+            current_from_ms: u64::MAX,
         };
         self.needs.insert(follower, need);
     }
@@ -110,6 +116,7 @@ impl Member {
     /// Decides which entries are kept for other members, and gives up the retained ones before them.
     pub(super) fn update_kept_entries(&mut self) {
         self.update_needs();
+        self.give_up_snapshots();
         let needs = self.catch_up.needs.values();
         let served = needs.filter(|need| self.can_serve(**need));
         self.catch_up.kept_after = served.map(|need| need.after).min();
@@ -135,13 +142,39 @@ impl Member {
         }
     }
 
+    /// Reports each member whose entries after its snapshot exceed the limits. It will get another snapshot.
+    fn give_up_snapshots(&mut self) {
+        let needs = self.catch_up.needs.iter();
+        let given_up = needs.filter(|(_, need)| need.has_snapshot && !self.can_serve(**need));
+        for (id, need) in Vec::from_iter(given_up.map(|(id, need)| (*id, *need))) {
+            self.actions.notices.push(LogEvent::SnapshotOutrun {
+                member: MemberId(id),
+                kept_bytes: self.node.store().stored_bytes_after(need.after),
+                free_bytes: self.shared_status.free_space(),
+            });
+            let need = Need {
+                has_snapshot: false,
+                ..need
+            };
+            self.catch_up.needs.insert(id, need);
+        }
+    }
+
     fn update_needs(&mut self) {
         let is_leader = self.is_leader();
         let compact_index = self.default_compact_index();
-        let current_index = compact_index.max(self.log_snapshots.last_index());
+        // The WAL has the entries after its snapshot in any case.
+        let mut current_index = self.log_snapshots.last_index();
+        if !self.catch_up.reads_wal {
+            current_index = current_index.max(compact_index);
+        }
+        let has_leader = self.node.raft.leader_id != 0;
+        let grace_ms = self.config.request_timeout_ms();
+        let log = self.node.store();
         let unknown = Need {
             after: self.node.raft.raft_log.first_index() - 1,
             has_snapshot: false,
+            current_from_ms: 0,
         };
         let members = self.node.raft.prs();
         let needs = &mut self.catch_up.needs;
@@ -150,12 +183,16 @@ impl Member {
             .iter()
             .filter(|(id, _)| **id != self.config.member_id.0);
         for (id, progress) in others {
+            let need = needs.entry(*id).or_insert(unknown);
+            if is_leader || !has_leader || !self.active_peers.is_active(MemberId(*id)) {
+                let catch_up_ms = log.stored_bytes_after(need.after) / SLOWEST_BYTES_PER_MS;
+                need.current_from_ms = self.now_ms + grace_ms + catch_up_ms;
+            }
             let reached = match is_leader {
                 true => progress.matched,
-                false if self.active_peers.is_active(MemberId(*id)) => current_index,
+                false if self.now_ms > need.current_from_ms => current_index,
                 false => 0,
             };
-            let need = needs.entry(*id).or_insert(unknown);
             if reached >= need.after {
                 need.after = reached;
                 need.has_snapshot &= reached < compact_index;
@@ -170,8 +207,10 @@ impl Member {
             return false;
         }
         let held_bytes = self.config.bounds.held_bytes as u64;
+        let free_bytes = self.shared_status.free_space();
         let room_bytes = match self.catch_up.reads_wal {
-            true => self.shared_status.free_space() / FREE_SPACE_DIVISOR,
+            true if need.has_snapshot => free_bytes.saturating_mul(3),
+            true => free_bytes / 2,
             false => held_bytes,
         };
         let database_bytes = self.stores.backend.sizes().in_use_bytes;

@@ -132,6 +132,17 @@ impl OperatorLog {
                 .uint("local-member-snapshot-index", *before)
                 .uint("local-member-snapshot-count", self.snapshot_count)
                 .bool("snapshot-forced", *is_forced),
+            LogEvent::SnapshotOutrun {
+                member,
+                kept_bytes,
+                free_bytes,
+            } => Record::new(
+                Level::Warn,
+                "writes have outrun a snapshot, so the follower will get another one; check its speed and this member's free space",
+            )
+            .text("remote-peer-id", member.to_string())
+            .uint("kept-bytes", *kept_bytes)
+            .uint("free-bytes", *free_bytes),
             LogEvent::SnapshotSaved { index } => {
                 Record::new(Level::Info, "saved snapshot to disk").uint("snapshot-index", *index)
             }

@@ -59,7 +59,7 @@ impl Absence {
     /// Lets the follower return, and returns the number of snapshots that it has needed.
     fn end(&mut self) -> u64 {
         self.world.heal();
-        self.world.run_ms(6_000);
+        self.world.run_ms(20_000);
         self.world.heal_and_check();
         self.world.installs()
     }
@@ -89,6 +89,13 @@ fn next_leader_has_kept_the_entries_too() {
 }
 
 #[test]
+fn follower_that_returns_for_a_quorum_needs_no_snapshot() {
+    let mut absence = Absence::new();
+    absence.world.kill(absence.leader, false, 9_000);
+    assert_eq!(absence.end(), 0);
+}
+
+#[test]
 fn nothing_is_kept_for_a_follower_that_lacks_more_than_the_database() {
     let mut absence = Absence::new();
     let kept = absence.segment_count();
@@ -109,7 +116,7 @@ fn kept_segments_go_before_the_disk_is_full() {
     let mut absence = Absence::new();
     let kept = absence.segment_count();
     let status = absence.world.member(absence.leader).status();
-    status.set_free_space(200 * VALUE_BYTES as u64);
+    status.set_free_space(100 * VALUE_BYTES as u64);
     absence.world.run_ms(100);
     assert!(absence.segment_count() < kept);
     assert_eq!(absence.end(), 1);

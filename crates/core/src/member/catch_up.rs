@@ -45,6 +45,8 @@ pub(super) struct CatchUp {
 struct Need {
     /// Index of the last entry that the member has, or is getting in a snapshot.
     after: u64,
+    /// Index that it has probably reached. It replaces `after` if that exceeds the limits.
+    likely_after: u64,
     /// True from a snapshot until the member has caught up.
     has_snapshot: bool,
     /// Time from which a follower takes the member for current.
@@ -105,6 +107,7 @@ impl CatchUp {
     pub(super) fn note_snapshot(&mut self, follower: u64, index: u64) {
         let need = Need {
             after: index,
+            likely_after: index,
             has_snapshot: true,
             current_from_ms: u64::MAX,
         };
@@ -116,7 +119,7 @@ impl Member {
     /// Decides which entries are kept for other members, and gives up the retained ones before them.
     pub(super) fn update_kept_entries(&mut self) {
         self.update_needs();
-        self.give_up_snapshots();
+        self.lower_excessive_needs();
         let needs = self.catch_up.needs.values();
         let served = needs.filter(|need| self.can_serve(**need));
         self.catch_up.kept_after = served.map(|need| need.after).min();
@@ -142,20 +145,20 @@ impl Member {
         }
     }
 
-    /// Reports each member whose entries after its snapshot exceed the limits. It will get another snapshot.
-    fn give_up_snapshots(&mut self) {
+    /// Lowers the needs that exceed the limits. Reports each member that will get another snapshot because of that.
+    fn lower_excessive_needs(&mut self) {
         let needs = self.catch_up.needs.iter();
-        let given_up = needs.filter(|(_, need)| need.has_snapshot && !self.can_serve(**need));
-        for (id, need) in Vec::from_iter(given_up.map(|(id, need)| (*id, *need))) {
-            self.actions.notices.push(LogEvent::SnapshotOutrun {
-                member: MemberId(id),
-                kept_bytes: self.node.store().stored_bytes_after(need.after),
-                free_bytes: self.shared_status.free_space(),
-            });
-            let need = Need {
-                has_snapshot: false,
-                ..need
-            };
+        let excessive = needs.filter(|(_, need)| !self.can_serve(**need));
+        for (id, mut need) in Vec::from_iter(excessive.map(|(id, need)| (*id, *need))) {
+            if need.has_snapshot {
+                self.actions.notices.push(LogEvent::SnapshotOutrun {
+                    member: MemberId(id),
+                    kept_bytes: self.node.store().stored_bytes_after(need.after),
+                    free_bytes: self.shared_status.free_space(),
+                });
+            }
+            need.has_snapshot = false;
+            need.after = need.after.max(need.likely_after);
             self.catch_up.needs.insert(id, need);
         }
     }
@@ -163,16 +166,18 @@ impl Member {
     fn update_needs(&mut self) {
         let is_leader = self.is_leader();
         let compact_index = self.default_compact_index();
+        let likely_index = compact_index.max(self.log_snapshots.last_index());
         // The WAL has the entries after its snapshot in any case.
-        let mut current_index = self.log_snapshots.last_index();
-        if !self.catch_up.reads_wal {
-            current_index = current_index.max(compact_index);
-        }
+        let current_index = match self.catch_up.reads_wal {
+            true => self.log_snapshots.last_index(),
+            false => likely_index,
+        };
         let has_leader = self.node.raft.leader_id != 0;
         let grace_ms = self.config.request_timeout_ms();
         let log = self.node.store();
         let unknown = Need {
             after: self.node.raft.raft_log.first_index() - 1,
+            likely_after: 0,
             has_snapshot: false,
             current_from_ms: 0,
         };
@@ -187,6 +192,8 @@ impl Member {
             if is_leader || !has_leader || !self.active_peers.is_active(MemberId(*id)) {
                 let catch_up_ms = log.stored_bytes_after(need.after) / SLOWEST_BYTES_PER_MS;
                 need.current_from_ms = self.now_ms + grace_ms + catch_up_ms;
+            } else {
+                need.likely_after = likely_index;
             }
             let reached = match is_leader {
                 true => progress.matched,

@@ -169,7 +169,8 @@ fn rejoin(run: &mut Run) -> CheckResult {
 /// Removes a member. The operator adds its successor, or that adds itself.
 fn replace(run: &mut Run, is_added: bool) -> CheckResult {
     let id = run.hosts[&3].machine.member_id;
-    run.host(3).settings.rejoins = false;
+    stop(run, 3).settings.rejoins = false;
+    run.wait(30)?;
     run.fail(3, LastFailure::Removed, "it is removed")?;
     run.wait(4)?;
     wipe(run, 3).process = Process::Down { until_ms: u64::MAX };

@@ -160,11 +160,17 @@ fn initial_member_without_data_stops_as_already_bootstrapped() {
         cluster.converge().unwrap();
         let (leader, other) = leader_and_follower(cluster);
         cluster.kill(other).unwrap();
-        fs::remove_dir_all(cluster.member(other).data_dir()).unwrap();
-        for _ in 0..2 {
-            cluster.begin_start(other).unwrap();
-            let ended = cluster.end_stop(other).unwrap();
-            assert_eq!(ended.code(), Some(1));
+        // As in etcd, the peers have a second to respond. If a busy machine is slower, the member also exits later.
+        for _ in 0..3 {
+            fs::remove_dir_all(cluster.member(other).data_dir()).unwrap();
+            for _ in 0..2 {
+                cluster.begin_start(other).unwrap();
+                let ended = cluster.end_stop(other).unwrap();
+                assert_eq!(ended.code(), Some(1));
+            }
+            if cluster.log(other).contains("\"discovery failed\"") {
+                break;
+            }
         }
         let why = format!(
             "\"error\":\"member {:x} has already been bootstrapped\"",

@@ -31,6 +31,7 @@ MAY_BE_EMPTY = {
     "quorate_grpc_proxy_upstream_watchers": "a proxy",
     "quorate_ignored_peer_up": "a peer with another history",
     "quorate_limit_": "rules",
+    "quorate_pass_progress_percent": "a long pass",
     "quorate_refused_writes_total": "overload",
     "quorate_shadow_": "a shadow",
     "time() - (quorate_repair_last_time_seconds": "a repair",

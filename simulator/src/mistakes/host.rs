@@ -235,7 +235,12 @@ impl Host {
 
     /// Returns the lineage summary of its running member, for a response if there is an `asker`.
     pub(super) fn history_summary(&self, asker: Option<&LineageSummary>) -> Option<LineageSummary> {
+        let initial = self.flags.initial_cluster.iter().flatten();
+        let listed = initial.flat_map(|initial| &initial.members);
+        let as_text = |urls: &[Url]| Vec::from_iter(urls.iter().map(Url::to_string));
+        let initial_cluster = listed.map(|(name, urls)| (name.clone(), as_text(urls)));
         Some(LineageSummary {
+            initial_cluster: initial_cluster.collect(),
             token: Some(quorate_node::token_checksum(&self.flags.token)),
             new_peer_urls: Some(self.flags.new_peer_urls.clone().unwrap_or_default()),
             ..self.member()?.history_summary_for(asker)

@@ -43,6 +43,8 @@ pub struct LineageSummary {
     pub token: Option<u32>,
     /// Peer URLs by member name, as its `--update-peer-urls` lists them; empty without that flag. `None` before release 0.1.6.
     pub new_peer_urls: Option<BTreeMap<String, Vec<String>>>,
+    /// Peer URLs by member name in its `--initial-cluster`. It is empty before release 0.1.6.
+    pub initial_cluster: BTreeMap<String, Vec<String>>,
 }
 
 impl LineageSummary {

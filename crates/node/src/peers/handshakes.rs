@@ -38,6 +38,7 @@ pub(crate) struct Handshakes {
     token: u32,
     /// The list of `--update-peer-urls`; empty without that flag.
     new_peer_urls: Arc<PeerUrlsByName>,
+    initial_cluster: Arc<PeerUrlsByName>,
     permits: Arc<Semaphore>,
     unstored: watch::Sender<Lineage>,
     /// True once the last lineage is stored. The lock lets one thread write at a time.
@@ -63,6 +64,7 @@ impl Handshakes {
             data_dir: config.data_dir.clone(),
             token: token_checksum(&config.initial_cluster_token),
             new_peer_urls: Arc::new(config.healing().new_peer_urls.clone().unwrap_or_default()),
+            initial_cluster: Arc::new(config.initial_peer_urls()),
             permits: Arc::new(Semaphore::new(REQUESTS_MAX)),
             unstored: watch::Sender::new(lineage),
             has_ended: Arc::default(),
@@ -92,6 +94,7 @@ impl Handshakes {
         encode_summary(&LineageSummary {
             token: Some(self.token),
             new_peer_urls: Some(PeerUrlsByName::clone(&self.new_peer_urls)),
+            initial_cluster: PeerUrlsByName::clone(&self.initial_cluster),
             ..member.history_summary_for(asker)
         })
     }

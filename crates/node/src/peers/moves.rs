@@ -6,7 +6,7 @@
 //! | the member at a listed or a stored URL | is dialed |
 //! |---|---|
 //! | has this member's address in its member list, or in its own flag | yes |
-//! | does not list this member, has no other lineage, and neither of the two has moved | yes: it is behind, or has removed this member |
+//! | does not list this member, has no other lineage, and neither of the two has moved | if `--initial-cluster` puts the two together: it is behind, or has removed this member |
 //! | cannot tell its flag, as etcd, and is not at the URL that it has stored for itself | unless the cluster responds at that URL too |
 //! | any other | no |
 //!
@@ -126,7 +126,17 @@ impl Move {
         let is_this_one = |member: &&Member| member.id == self.own_id || member.name == self.name;
         let entries = Vec::from_iter(list.members.iter().filter(is_this_one));
         let mut known_urls = entries.iter().map(|m| &m.peer_ur_ls).chain(in_flag);
-        known_urls.any(|urls| self.is_own(urls)) || (may_be_behind && entries.is_empty())
+        let is_behind = may_be_behind && entries.is_empty() && self.is_configured_with(answer);
+        known_urls.any(|urls| self.is_own(urls)) || is_behind
+    }
+
+    /// Returns true if the other member's `--initial-cluster` has this member's address. If it lacks the name, the own list decides.
+    fn is_configured_with(&self, answer: &Answer) -> bool {
+        let told = answer.summary.as_ref();
+        match told.and_then(|told| told.initial_cluster.get(&self.name)) {
+            Some(urls) => self.is_own(urls),
+            None => self.listed.values().any(|urls| is_same(urls, &answer.urls)),
+        }
     }
 
     /// Takes in the current member list. Returns true if that has begun a move.

@@ -166,3 +166,23 @@ fn only_a_peer_that_knows_the_current_address_is_dialed() {
         Finding::Found
     );
 }
+
+/// A new member that has restarted before its first entry lists nobody. A copy still has the address of the original's one.
+#[test]
+fn member_that_lists_nobody_is_dialed_only_if_a_flag_puts_the_two_together() {
+    let mut stored = members(&["x", "b"]);
+    stored[1].name.clear();
+    for (own_list, its_list, finding) in [
+        (&["x"][..], &["x", "b"][..], Finding::Found),
+        (&["x", "b"], &[], Finding::Found),
+        (&["x", "y"], &["a", "b"], Finding::Unaware),
+        (&["x", "b"], &["a", "b"], Finding::Unaware),
+        (&["x", "y"], &[], Finding::Unaware),
+    ] {
+        let mut blank = answer("b", Vec::new(), Some(&[]));
+        blank.summary.as_mut().unwrap().initial_cluster = list(its_list);
+        let state = started(own_list, &stored);
+        let found = state.judge(&own(CLUSTER), &stored, &stored[1], &blank);
+        assert_eq!(found, finding, "{own_list:?} and {its_list:?}");
+    }
+}

@@ -107,7 +107,7 @@ impl DataDir {
     /// | 3. move the files | does not open the rest. It repeats this step and keeps all files, because the proof is gone |
     /// | 4. clear `is_replaced` | repeats step 3 without an effect, or finds an empty member |
     ///
-    /// Step 1 is never repeated after step 2, because the destinations then hold a part of this member's files.
+    /// After step 2, the destinations hold a part of this member's files. So step 1 is repeated only to keep step 3 from overwriting one.
     fn move_aside(
         &mut self,
         facts: &Facts,
@@ -121,6 +121,8 @@ impl DataDir {
             }
             note.is_replaced = true;
             self.note_rejoin(&note)?;
+        } else if self.would_overwrite().unwrap_or(true) {
+            self.make_way(None)?;
         }
         self.move_files(facts, old_files)?;
         note.is_replaced = false;
@@ -134,6 +136,18 @@ impl DataDir {
     fn may_have_files(&self) -> bool {
         Wal::exists(&*self.disk, &self.options.wal_dir()).unwrap_or(true)
             || self.disk.exists(&backend_path(self.path())).unwrap_or(true)
+    }
+
+    /// Returns true if a file that is still to be moved has the name of a moved one. Somebody has then copied files here.
+    fn would_overwrite(&self) -> io::Result<bool> {
+        let disk = &*self.disk;
+        let wal_dir = self.options.wal_dir();
+        let segments = files_of_kind(disk, &wal_dir, "wal")?;
+        let moved = files_of_kind(disk, &wal_dir.join(REPLACED_DIR), "wal")?;
+        let database = disk.resolve(&backend_path(self.path()))?;
+        let has_two_databases =
+            disk.exists(&database)? && disk.exists(&self.replaced_database())?;
+        Ok(has_two_databases || segments.iter().any(|name| moved.contains(name)))
     }
 
     /// Moves the WAL and the database, and removes the files that describe them. It can be repeated.

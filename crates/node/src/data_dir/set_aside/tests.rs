@@ -133,3 +133,25 @@ fn kept_files_outlast_a_power_loss_at_any_step() {
         }
     }
 }
+
+#[test]
+fn copy_over_an_interrupted_move_overwrites_no_moved_file() {
+    let disk = SimDisk::new(1);
+    let interrupted = Facts {
+        note: Some(Note {
+            is_replaced: true,
+            ..Note::default()
+        }),
+        ..Facts::default()
+    };
+    for text in ["a", "b"] {
+        fill(&disk, text);
+        data_dir(&disk)
+            .set_aside(&interrupted, OldFiles::Kept)
+            .unwrap();
+    }
+    for dir in ["/data/member", "/data/member/wal"] {
+        let texts = String::from_iter(copies(&disk, dir).iter().map(|text| &text[..1]));
+        assert_eq!(texts, "ab", "{dir}");
+    }
+}

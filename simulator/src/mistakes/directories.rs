@@ -1,7 +1,7 @@
 //! Data directories that are deleted, hidden, put back or copied, also under a running member.
 use std::path::Path;
 
-use quorate_disk::{CrashPolicy, Disk as _, SimDisk};
+use quorate_disk::{CrashPolicy, Disk as _, SimDisk, create_dir_durable};
 use quorate_node::start::LastFailure;
 
 use super::holdings::Entries;
@@ -118,19 +118,20 @@ impl Run {
     }
 }
 
-/// Copies each file of one data directory over another, as `cp -a` does. Other files stay.
+/// Copies each file of one data directory over another, as `cp -a` and `sync` do. Other files stay.
 pub(super) fn copy_over(from: &SimDisk, to: &SimDisk) {
     let mut dirs = vec![Path::new(DATA_DIR).to_owned()];
     while let Some(dir) = dirs.pop() {
         let Ok(names) = from.list(&dir) else {
             continue;
         };
-        let _ = to.create_dir_all(&dir);
+        let _ = create_dir_durable(to, &dir);
         for path in names.into_iter().map(|name| dir.join(name)) {
             match from.peek(&path) {
                 Ok(bytes) => _ = to.poke(&path, bytes),
                 Err(_) => dirs.push(path),
             }
         }
+        let _ = to.sync_dir(&dir);
     }
 }

@@ -101,7 +101,10 @@ impl Run {
         match remedy {
             Remedy::Replace | Remedy::SaveAndReplace => self.replace(chosen)?,
             Remedy::Survivor => self.recover_from(chosen),
-            Remedy::Restore => self.restore_all(),
+            Remedy::Restore => {
+                self.restore_all();
+                self.acknowledged.retain(|write| before.contains(write));
+            }
         }
         let gone = &before - &self.all_copies(Entries::All);
         if !gone.is_empty() {

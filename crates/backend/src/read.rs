@@ -13,9 +13,6 @@ use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
-/// Size of the key of a revision row without a tombstone mark.
-const REVISION_KEY_BYTES: usize = 17;
-
 /// A consistent view of all tables: everything that was committed before it began, and nothing after.
 ///
 /// It neither waits for a flush nor delays one. But as long as it lives, the memory of its memtables, the pages of its commit and
@@ -90,7 +87,7 @@ impl ReadTxn {
 
     fn count_visit(&self, record_len: usize) {
         if let Some(pass) = &self.pass {
-            pass.advance(row_cost(REVISION_KEY_BYTES, record_len));
+            pass.advance(row_cost(Revision::KEY_BYTES, record_len));
         }
     }
 

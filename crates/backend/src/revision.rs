@@ -51,6 +51,9 @@ const SEPARATOR: u8 = b'_';
 const TOMBSTONE_MARK: u8 = b't';
 
 impl Revision {
+    /// Size of a table key without a tombstone mark.
+    #[doc(hidden)]
+    pub const KEY_BYTES: usize = KEY_BYTES;
     /// The smallest revision that can be stored.
     pub const MIN: Revision = Revision { main: 0, sub: 0 };
     /// The largest revision that can be stored.

@@ -32,9 +32,6 @@ const INDEX_CHUNKS_PER_STEP: usize = 16;
 /// Bytes that the file writes to delete a row that is far from the other ones.
 const PAGE_BYTES: u64 = 4096;
 
-/// Size of a row's key in the file.
-const ROW_KEY_BYTES: u64 = 17;
-
 /// Physical compaction in small steps, in parallel to reads and writes.
 ///
 /// The store has already set the new compact revision when it creates the job. The job only frees memory and disk space, and adds
@@ -128,7 +125,7 @@ struct Batch {
 impl Batch {
     /// Counts the next row.
     fn add(&mut self, record_bytes: usize, is_obsolete: bool) {
-        let bytes = ROW_KEY_BYTES + record_bytes as u64;
+        let bytes = (Revision::KEY_BYTES + record_bytes) as u64;
         if is_obsolete {
             self.rows += 1;
             self.changed_bytes += bytes + self.gap_bytes.min(PAGE_BYTES);

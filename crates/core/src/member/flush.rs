@@ -38,14 +38,16 @@ impl Member {
         let pending = backend.pending_bytes();
         let interval_ms = self.config.flush_interval_ms;
         let is_much = pending >= self.thresholds.flush_soon_bytes;
-        let file_interval_ms = backend.worthwhile_commit_bytes() / WORTHWHILE_BYTES_PER_MS;
-        let quiet_interval_ms = interval_ms.max(file_interval_ms);
+        let quiet_interval_ms = || {
+            let file_interval_ms = backend.worthwhile_commit_bytes() / WORTHWHILE_BYTES_PER_MS;
+            interval_ms.max(file_interval_ms)
+        };
         let interval_ms = if is_much || self.callers.compactions.has_waiting() {
             interval_ms
         } else if pending > 0 {
-            quiet_interval_ms.max(self.flush.small_interval_ms)
+            quiet_interval_ms().max(self.flush.small_interval_ms)
         } else {
-            quiet_interval_ms.max(IDLE_FLUSH_MS)
+            quiet_interval_ms().max(IDLE_FLUSH_MS)
         };
         let is_behind = backend.durable().index < backend.applied().index;
         // A forced snapshot does not wait for the flush interval.

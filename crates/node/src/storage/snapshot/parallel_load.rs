@@ -10,11 +10,8 @@ use quorate_mvcc::{KeyIndexBuilder, Options};
 
 /// Largest number of batches that wait for the writer, and for the index. A batch has some MiB.
 const QUEUED_BATCHES_MAX: usize = 3;
-/// Bytes of rows in a transaction from which on no more batches are added, while a row snapshot arrives.
+/// Bytes of rows in a worthwhile transaction from which on no more batches are added, while a row snapshot arrives.
 const TXN_BYTES_MAX: usize = 4 << 20;
-/// Smallest size of a transaction, as a fraction of all rows so far. Each transaction also writes which pages of the
-/// whole file are in use. This takes up to 1/8192 of the size of the file.
-const TXN_SHARE_DIVISOR: usize = 2_048;
 
 /// Reads rows, writes them and builds the key index in parallel, on three threads.
 #[derive(Debug)]
@@ -114,10 +111,7 @@ pub(super) fn bulk_load(
             sync_requests.iter().try_for_each(|()| backend.write_back())
         });
         let mut append_result = Ok(());
-        let mut written_bytes = 0;
-        while let Some((batch, bytes)) = gather_batches(batches, written_bytes / TXN_SHARE_DIVISOR)
-        {
-            written_bytes += bytes;
+        while let Some(batch) = gather_batches(batches, backend.worthwhile_commit_bytes()) {
             let batch = Arc::new(batch);
             if !indexer.add(&batch) {
                 break;
@@ -144,12 +138,9 @@ pub(super) fn bulk_load(
     })
 }
 
-/// Waits for a batch, and appends those that have arrived, until it has `TXN_BYTES_MAX`. Waits for more while it has
-/// fewer than `bytes_min` bytes. Returns the rows and their size in bytes; `None` after the last batch.
-fn gather_batches(
-    batches: &Receiver<Vec<TableRow>>,
-    bytes_min: usize,
-) -> Option<(Vec<TableRow>, usize)> {
+/// Waits for batches until they have `bytes_min` bytes, and appends those that have arrived, up to `TXN_BYTES_MAX`.
+/// Returns `None` after the last batch.
+fn gather_batches(batches: &Receiver<Vec<TableRow>>, bytes_min: u64) -> Option<Vec<TableRow>> {
     let bytes_of = |rows: &[TableRow]| -> usize {
         rows.iter()
             .map(|(_, key, value)| key.len() + value.len())
@@ -157,11 +148,13 @@ fn gather_batches(
     };
     let mut joined = batches.recv().ok()?;
     let mut bytes = bytes_of(&joined);
-    while bytes < TXN_BYTES_MAX {
-        let more = if bytes < bytes_min {
+    loop {
+        let more = if (bytes as u64) < bytes_min {
             batches.recv().ok()
-        } else {
+        } else if bytes < TXN_BYTES_MAX {
             batches.try_recv().ok()
+        } else {
+            None
         };
         let Some(more) = more else {
             break;
@@ -169,7 +162,7 @@ fn gather_batches(
         bytes += bytes_of(&more);
         joined.extend(more);
     }
-    Some((joined, bytes))
+    Some(joined)
 }
 
 impl BatchPipeline for ParallelLoad<'_> {

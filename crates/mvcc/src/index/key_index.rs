@@ -11,7 +11,7 @@ use super::packed_keys::KeyParts;
 use super::past_counts::PastCounts;
 use super::recent_changes::RecentKeyChanges;
 use super::tree::{Bounds, Tree, Upsert};
-use super::versions::{CompactResult, Versions};
+use super::versions::Versions;
 use crate::KeyRange;
 use crate::record::{KeyVersion, join_key};
 
@@ -319,10 +319,8 @@ impl KeyIndex {
         main: i64,
         mut removed: impl FnMut(Revision, bool),
     ) -> Option<Vec<u8>> {
-        self.tree.retain_in_leaf_of(from, &mut |versions| {
-            versions.visit_compacted(main, &mut removed);
-            versions.compact(main) != CompactResult::Nothing
-        })
+        self.tree
+            .retain_in_leaf_of(from, &mut |versions| versions.compact(main, &mut removed))
     }
 
     /// Adds a row that was read from the backend. Rows of one key must come in order.

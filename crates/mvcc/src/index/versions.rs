@@ -63,17 +63,6 @@ struct Generation {
     first_version: i64,
 }
 
-/// Result of compacting a key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CompactResult {
-    /// No revision is left. The key must be removed from the index.
-    Nothing,
-    /// Only revisions above the compact revision are left.
-    Newer,
-    /// The newest revision at or below the compact revision is left, and all above it.
-    Kept(Revision),
-}
-
 impl Versions {
     /// Creates the history of a key that begins with a put. For restored records, the put's version may be above 1.
     pub(crate) fn with_put(put: KeyVersion) -> Versions {
@@ -260,45 +249,29 @@ impl Versions {
     ///
     /// Source: etcd v3.7.1 `server/storage/mvcc/key_index.go` `compact`. Differs from etcd: if one transaction deletes a key and
     /// puts it again, and the compaction is at its revision, etcd keeps the tombstone and loses the put. Here the put stays.
-    pub(crate) fn compact(&mut self, main: i64) -> CompactResult {
-        match self {
-            Versions::One {
-                main: put_main,
-                sub,
-                ..
-            } => {
-                if *put_main <= main {
-                    CompactResult::Kept(Revision {
-                        main: *put_main,
-                        sub: i64::from(*sub),
-                    })
-                } else {
-                    CompactResult::Newer
-                }
-            }
-            Versions::Many(history) => {
-                let compacted = history.compact(main);
-                // A history that has shrunk to a single put needs no allocation any more.
-                if compacted != CompactResult::Nothing
-                    && let Some(put) = history.as_one_put()
-                {
-                    let bytes = history.entries[0].bytes;
-                    *self = Versions::with_put(put);
-                    self.set_newest_bytes(bytes as usize);
-                }
-                compacted
-            }
+    ///
+    /// Calls `removed` with each removed revision and its tombstone flag. Returns false if none is left: the key must then be removed
+    /// from the index.
+    pub(crate) fn compact(&mut self, main: i64, mut removed: impl FnMut(Revision, bool)) -> bool {
+        let Versions::Many(history) = self else {
+            return true;
+        };
+        let count = history.compacted_count(main);
+        for position in 0..count {
+            let revision = history.entries[position].revision();
+            removed(revision, history.is_tombstone(position));
         }
-    }
-
-    /// Calls `removed` with each revision that [`compact`](Self::compact) removes at `main`, and with its tombstone flag.
-    pub(crate) fn visit_compacted(&self, main: i64, mut removed: impl FnMut(Revision, bool)) {
-        if let Versions::Many(history) = self {
-            for position in 0..history.compacted_count(main) {
-                let revision = history.entries[position].revision();
-                removed(revision, history.is_tombstone(position));
-            }
+        if count == history.entries.len() {
+            return false;
         }
+        history.drop_before(count);
+        // A history that has shrunk to a single put needs no allocation any more.
+        if let Some(put) = history.as_one_put() {
+            let bytes = history.entries[0].bytes;
+            *self = Versions::with_put(put);
+            self.set_newest_bytes(bytes as usize);
+        }
+        true
     }
 
     /// Returns the allocated memory of the key's revisions in bytes, without the slot itself.
@@ -438,20 +411,6 @@ impl KeyHistory {
         if stays { newest } else { count }
     }
 
-    /// Does `Versions::compact` for a history. If the result is `Nothing`, the entries are left as they are.
-    fn compact(&mut self, main: i64) -> CompactResult {
-        let first = self.compacted_count(main);
-        let Some(&oldest) = self.entries.get(first) else {
-            return CompactResult::Nothing;
-        };
-        self.drop_before(first);
-        if oldest.main <= main {
-            CompactResult::Kept(oldest.revision())
-        } else {
-            CompactResult::Newer
-        }
-    }
-
     /// Removes the entries before a position, and the generations that ended there.
     fn drop_before(&mut self, first: usize) {
         if first == 0 {
@@ -555,13 +514,21 @@ mod tests {
         );
     }
 
+    /// Compacts the key, and returns the oldest revision that is left.
+    fn oldest_after_compaction(versions: &mut Versions, main: i64) -> Option<Revision> {
+        let is_left = versions.compact(main, |_, _| {});
+        is_left.then(|| match versions {
+            Versions::One { main, sub, .. } => revision(*main, i64::from(*sub)),
+            Versions::Many(history) => history.entries[0].revision(),
+        })
+    }
+
     #[test]
     fn compaction_changes_nothing_at_or_above_its_revision() {
         let before = all(&example());
         for main in 0..=14 {
             let mut versions = example();
-            let compacted = versions.compact(main);
-            if compacted == CompactResult::Nothing {
+            if oldest_after_compaction(&mut versions, main).is_none() {
                 assert_eq!(main, 14);
                 continue;
             }
@@ -576,8 +543,8 @@ mod tests {
                 let mut twice = versions.clone();
                 let mut once = example();
                 assert_eq!(
-                    twice.compact(later),
-                    once.compact(later),
+                    oldest_after_compaction(&mut twice, later),
+                    oldest_after_compaction(&mut once, later),
                     "compacted at {main}, then {later}"
                 );
             }
@@ -587,10 +554,11 @@ mod tests {
     #[test]
     fn faults_24_tombstone_at_compact_revision_stays_until_next_compaction() {
         let mut versions = example();
-        assert_eq!(versions.compact(5), CompactResult::Kept(revision(5, 0)));
-        assert_eq!(versions.compact(6), CompactResult::Newer);
-        assert_eq!(versions.compact(13), CompactResult::Kept(revision(13, 0)));
-        assert_eq!(versions.compact(14), CompactResult::Nothing);
+        let mut compact = |main| oldest_after_compaction(&mut versions, main);
+        assert_eq!(compact(5), Some(revision(5, 0)));
+        assert!(compact(6) > Some(revision(6, 0)));
+        assert_eq!(compact(13), Some(revision(13, 0)));
+        assert_eq!(compact(14), None);
     }
 
     #[test]
@@ -603,7 +571,8 @@ mod tests {
         });
         versions.tombstone(revision(3, 0));
         versions.put(revision(3, 1));
-        assert_eq!(versions.compact(3), CompactResult::Kept(revision(3, 1)));
+        let oldest = oldest_after_compaction(&mut versions, 3);
+        assert_eq!(oldest, Some(revision(3, 1)));
         assert_eq!(
             versions.at(3),
             Some(KeyVersion {
@@ -627,7 +596,7 @@ mod tests {
             versions.put(revision(main, 0));
         }
         assert!(versions.allocated_bytes() > 0);
-        versions.compact(99);
+        versions.compact(99, |_, _| {});
         assert_eq!(versions.allocated_bytes(), 0);
         assert_eq!(
             versions.at(99),
@@ -650,7 +619,7 @@ mod tests {
             record_bytes: 0,
         });
         assert_eq!(versions.put(revision(10, 0)).version, many + 1);
-        versions.compact(10);
+        versions.compact(10, |_, _| {});
         assert_eq!(versions.at(10).unwrap().version, many + 1);
         assert_eq!(versions.put(revision(11, 0)).version, many + 2);
     }

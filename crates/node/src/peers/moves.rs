@@ -126,8 +126,7 @@ impl Move {
         let is_this_one = |member: &&Member| member.id == self.own_id || member.name == self.name;
         let entries = Vec::from_iter(list.members.iter().filter(is_this_one));
         let mut known_urls = entries.iter().map(|m| &m.peer_ur_ls).chain(in_flag);
-        let is_behind = may_be_behind && entries.is_empty() && self.is_configured_with(answer);
-        known_urls.any(|urls| self.is_own(urls)) || is_behind
+        known_urls.any(|urls| self.is_own(urls)) || (may_be_behind && entries.is_empty())
     }
 
     /// Returns true if the other member's `--initial-cluster` has this member's address. If it lacks the name, the own list decides.
@@ -197,7 +196,8 @@ impl Move {
             own.history.is_in_line_with(&told.history) == Some(false)
                 || told.is_beyond(&own.history)
         });
-        if self.is_known_by(answer, !has_moved && !is_apart) {
+        let may_be_behind = !has_moved && !is_apart && self.is_configured_with(answer);
+        if self.is_known_by(answer, may_be_behind) {
             return Finding::Found;
         }
         let tells_flag = answer

@@ -267,7 +267,9 @@ impl Sequence {
         }
         let Some(leader) = self.run.leader() else {
             let is_empty = |number: &&u64| !self.run.hosts[*number].has_log_and_database();
-            let has_quorum = side.iter().filter(is_empty).count() * 2 < side.len();
+            let is_voter = |number: &&u64| self.run.hosts[*number].machine.is_voter();
+            let has_quorum =
+                side.iter().filter(is_empty).count() < side.iter().filter(is_voter).count();
             // If no member responds to `doctor`, the operator names a survivor.
             self.has_chosen |= !has_quorum && !self.run.follow_doctor()?;
             return Ok(());

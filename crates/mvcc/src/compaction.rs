@@ -32,6 +32,9 @@ const INDEX_CHUNKS_PER_STEP: usize = 16;
 /// Bytes that the file writes to delete a row that is far from the other ones.
 const PAGE_BYTES: u64 = 4096;
 
+/// Most bytes that a record takes among the rows. A larger value lies apart from them, and its deletion does not write it.
+const ROW_BYTES_MAX: usize = 512;
+
 /// Physical compaction in small steps, in parallel to reads and writes.
 ///
 /// The store has already set the new compact revision when it creates the job. The job only frees memory and disk space, and adds
@@ -125,7 +128,7 @@ struct Batch {
 impl Batch {
     /// Counts the next row.
     fn add(&mut self, record_bytes: usize, is_obsolete: bool) {
-        let bytes = (Revision::KEY_BYTES + record_bytes) as u64;
+        let bytes = (Revision::KEY_BYTES + record_bytes.min(ROW_BYTES_MAX)) as u64;
         if is_obsolete {
             self.rows += 1;
             self.changed_bytes += bytes + self.gap_bytes.min(PAGE_BYTES);

@@ -3,6 +3,7 @@
 //! **Shape**: [`MAGIC`], an algorithm byte and a CRC-32C, which is not checked. With algorithm 0 the value follows. With algorithm 1 its
 //! length follows as a varint, and then raw DEFLATE data.
 
+use std::borrow::Cow;
 use std::io::Read as _;
 
 pub(crate) const MAGIC: &[u8] = b"\0k8s";
@@ -10,6 +11,14 @@ pub(crate) const MAGIC: &[u8] = b"\0k8s";
 const HEADER_BYTES: usize = 5;
 /// Largest value that is decompressed. The API server takes no larger request.
 const VALUE_BYTES_MAX: u64 = 3 << 20;
+
+/// Returns a stored value without its frame, if it has one. Returns `None` if that is malformed or too large.
+pub(crate) fn plain(value: &[u8]) -> Option<Cow<'_, [u8]>> {
+    match value.strip_prefix(MAGIC) {
+        Some(frame) => unwrap(frame).map(Cow::Owned),
+        None => Some(Cow::Borrowed(value)),
+    }
+}
 
 /// Returns the value in a frame that begins after the magic. Returns `None` if it is malformed or too large.
 pub(crate) fn unwrap(frame: &[u8]) -> Option<Vec<u8>> {

@@ -1,4 +1,4 @@
-//! Shows the objects that Kubernetes stores in etcd as YAML.
+//! Shows the objects that Kubernetes stores in etcd as YAML, and knows how deleted ones can come back.
 //!
 //! **This crate is not offered**, and may change with any release.
 //!
@@ -12,9 +12,13 @@
 //! No value causes a panic. The depth is limited, and the output is at most a constant multiple of the uncompressed input.
 
 mod compressed;
+mod identity;
+mod keys;
 mod metadata;
+mod needs;
 mod node;
 mod object;
+mod order;
 mod protobuf;
 mod schema;
 mod secret;
@@ -22,4 +26,8 @@ mod time;
 mod wire;
 mod yaml;
 
+pub use identity::{Identity, is_terminating};
+pub use keys::{Container, ObjectKey, Registry};
+pub use needs::Need;
 pub use object::{Decoded, Secrets, View, decode, decode_as, decode_at, decode_within};
+pub use order::{Step, Written, order};

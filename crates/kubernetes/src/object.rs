@@ -127,7 +127,7 @@ fn from_protobuf(envelope: &[u8], view: View, left: NodesLeft) -> Option<Decoded
     Some(render(kind, Node::map(entries), may_be_secret, view))
 }
 
-fn bytes_field(message: &[u8], number: u64) -> Option<&[u8]> {
+pub(crate) fn bytes_field(message: &[u8], number: u64) -> Option<&[u8]> {
     let mut fields = Fields::new(message).map_while(Result::ok);
     match fields.find(|field| field.number == number)?.value {
         Value::Bytes(bytes) => Some(bytes),

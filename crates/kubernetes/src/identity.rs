@@ -1,0 +1,82 @@
+//! Reads who a stored object is, without decoding the rest of it.
+
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+
+use crate::compressed;
+use crate::object::bytes_field;
+use crate::wire::{Fields, Value};
+
+/// The part of an object's metadata that controllers go by.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Identity {
+    /// Its UID. An object that is created again under the same name has another one.
+    pub uid: String,
+    /// UIDs of its owners. The garbage collector deletes it if none of them exists.
+    pub owners: Vec<String>,
+    /// True if its deletion has begun.
+    pub is_terminating: bool,
+}
+
+#[derive(Deserialize)]
+struct JsonObject {
+    metadata: JsonMetadata,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct JsonMetadata {
+    uid: String,
+    owner_references: Option<Vec<JsonOwner>>,
+    deletion_timestamp: Option<IgnoredAny>,
+}
+
+#[derive(Deserialize)]
+struct JsonOwner {
+    uid: String,
+}
+
+impl Identity {
+    /// Reads the identity in a stored value. Returns `None` if that is no object, or is encrypted.
+    pub fn of(value: &[u8]) -> Option<Self> {
+        let plain = compressed::plain(value)?;
+        let identity = match plain.strip_prefix(b"k8s\0") {
+            Some(envelope) => Self::from_protobuf(envelope)?,
+            None => Self::from_json(&plain)?,
+        };
+        (!identity.uid.is_empty()).then_some(identity)
+    }
+
+    /// Source: k8s.io/apimachinery pkg/apis/meta/v1/generated.proto `ObjectMeta` and `OwnerReference`.
+    fn from_protobuf(envelope: &[u8]) -> Option<Self> {
+        let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).ok();
+        let object = bytes_field(envelope, 2)?;
+        let metadata = bytes_field(object, 1)?;
+        let mut identity = Self::default();
+        for field in Fields::new(metadata) {
+            let field = field.ok()?;
+            match (field.number, field.value) {
+                (5, Value::Bytes(uid)) => identity.uid = text(uid)?,
+                (9, _) => identity.is_terminating = true,
+                (13, Value::Bytes(owner)) => identity.owners.push(text(bytes_field(owner, 4)?)?),
+                _ => {}
+            }
+        }
+        Some(identity)
+    }
+
+    fn from_json(value: &[u8]) -> Option<Self> {
+        let JsonObject { metadata } = serde_json::from_slice(value).ok()?;
+        let owners = metadata.owner_references.into_iter().flatten();
+        Some(Self {
+            uid: metadata.uid,
+            owners: owners.map(|owner| owner.uid).collect(),
+            is_terminating: metadata.deletion_timestamp.is_some(),
+        })
+    }
+}
+
+/// Returns true if a stored value is an object whose deletion has begun.
+pub fn is_terminating(value: &[u8]) -> bool {
+    Identity::of(value).is_some_and(|identity| identity.is_terminating)
+}

@@ -34,9 +34,9 @@ pub use format::{
 pub use memory_store::MemoryStore;
 pub use page::{Page, PageBuilder};
 pub use read::{
-    Catalog, Chain, Plan, Rehearsal, Replay, ReplayOptions, Run, Scope, Selector, Stage, Standing,
-    Target, TimelineCatalog, TimelineRelations, Verified, last_rehearsal, note_rehearsal,
-    selectors, verify,
+    Catalog, Chain, Plan, Rehearsal, Replay, ReplayOptions, Run, Scanned, Scope, Selector, Stage,
+    Standing, Target, TimelineCatalog, TimelineRelations, Verified, last_rehearsal, note_rehearsal,
+    scan, selectors, verify,
 };
 pub use store::{Store, StoreError, Upload};
 pub use write::{

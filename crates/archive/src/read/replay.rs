@@ -53,7 +53,7 @@ pub enum Stage {
 
 /// A state that was built from the archive.
 pub struct Replay {
-    applier: Applier,
+    pub(super) applier: Applier,
     /// Errors of the objects in place of which others were used.
     pub skipped: Vec<Error>,
     pub(crate) base: Start,
@@ -307,7 +307,7 @@ impl Replay {
 }
 
 impl ReplayOptions<'_> {
-    fn step(&self, stage: Stage) -> Result<(), Error> {
+    pub(super) fn step(&self, stage: Stage) -> Result<(), Error> {
         (self.on_progress)(stage);
         (self.goes_on)().then_some(()).ok_or(Error::GivenUp)
     }

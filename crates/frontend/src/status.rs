@@ -338,7 +338,7 @@ impl Status {
     #[doc(hidden)]
     pub const SHADOW: Status = Status::fixed(
         Code::FailedPrecondition,
-        "this member is a shadow and is read-only until you run `quoratectl shadow promote`",
+        "this member is a shadow and is read-only; send writes to its source, which `quoratectl shadow status` shows",
     );
     /// `etcdserver: request timed out`
     pub const TIMEOUT: Status = Status::fixed(Code::Unavailable, "etcdserver: request timed out");

@@ -8,6 +8,7 @@ use serde::Serialize;
 use crate::Metrics;
 
 mod backup;
+mod certificates;
 mod examined;
 mod foreign;
 mod hashes;
@@ -28,7 +29,6 @@ pub use self::verdict::{Severity, Verdict};
 const DAY_S: f64 = 86_400.0;
 /// Largest difference between two clocks that are both taken to be right.
 const CLOCK_SKEW_S: f64 = 3_600.0;
-const CERTIFICATE_DAYS_MIN: f64 = 30.0;
 const SCRUB_AGE_S_MAX: f64 = 7.0 * DAY_S;
 const FOREIGN_REMEDY: &str = "stop the member that does not belong (the logs identify it), but do not delete its data; see \"Lineage checks\" in the manual";
 
@@ -126,7 +126,7 @@ impl Report {
             match &examined.metrics {
                 Some(metrics) => {
                     report.check_shadow(examined, metrics, now_s);
-                    report.check_resources(examined, metrics);
+                    report.check_space(examined, metrics);
                     report.check_latencies(examined, metrics);
                     report.check_watchers(examined, metrics);
                     report.check_healing(examined, metrics, now_s);
@@ -140,6 +140,7 @@ impl Report {
                 None => {}
             }
         }
+        report.check_certificates(members, now_s, has_recommended);
         report.check_cluster_ids(members);
         report.check_revisions(members);
         report.check_links_of_followers(members);
@@ -243,32 +244,6 @@ impl Report {
             command: None,
         });
         &mut self.findings[at]
-    }
-
-    /// Finds certificates that expire soon, and a lack of disk space.
-    fn check_resources(&mut self, examined: &Examined, metrics: &Metrics) {
-        let who = Some(examined);
-        for (file, days) in metrics.series("quorate_certificate_expiry_days") {
-            if days < CERTIFICATE_DAYS_MIN {
-                let file = file.concat();
-                let problem = match days > 0.0 {
-                    true => {
-                        format!("the certificate in {file} has {days:.0} days of validity left")
-                    }
-                    false => format!(
-                        "the certificate in {file} expired {:.0} days ago",
-                        days.abs()
-                    ),
-                };
-                self.add(
-                    "certificate",
-                    who,
-                    problem,
-                    "renew the certificate; the member reloads the file automatically",
-                );
-            }
-        }
-        self.check_space(examined, metrics);
     }
 
     /// Finds client URLs that lead into different clusters.
@@ -379,7 +354,7 @@ impl Report {
             let remedy = "run a scrub to check its files for corruption";
             self.add("scrub", who, format!("this member {text}"), remedy)
                 .run(scrub);
-        } else if was_scrubbed {
+        } else if was_scrubbed && self.has_quorum == Some(true) {
             self.notes.push(format!("{label} {text}."));
         }
     }

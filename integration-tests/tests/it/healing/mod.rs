@@ -2,6 +2,7 @@
 
 mod backup;
 mod behind;
+mod certificates;
 mod check;
 mod doctor;
 mod failover;

@@ -294,7 +294,7 @@ fn report_of_health_checks(health_checks: &ByUrl<Examined>) -> Report {
         }
     }
     if members.is_empty() {
-        return report_of_no_member(&errors);
+        return Report::of_no_member(&errors);
     }
     let silent_ids = silent_peer_ids(&members);
     // The URLs of these peers are unknown. They count as stopped only if there are as many refused connections as
@@ -314,18 +314,6 @@ fn report_of_health_checks(health_checks: &ByUrl<Examined>) -> Report {
     mark_connected(&mut members, |_| true);
     let mut report = Report::of(&members, now_s());
     report.notes.extend(errors);
-    report
-}
-
-/// Returns the report for endpoints that have all failed with these errors.
-fn report_of_no_member(errors: &[String]) -> Report {
-    let problem = format!(
-        "No member is available at these endpoints. {}",
-        errors.join("; ")
-    );
-    let remedy = "check that the members are running; to see why one is still starting, use its --listen-metrics-urls as the endpoint";
-    let mut report = Report::default();
-    report.add("member", None, problem, remedy).critical();
     report
 }
 

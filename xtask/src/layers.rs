@@ -56,7 +56,7 @@ const LAYERS: &[Layer] = &[
         uses: &["quorate-random", "quorate-proto", "quorate-disk", "quorate-wal", "quorate-snap", "quorate-backend", "quorate-mvcc", "quorate-core"],
         tokio: Tokio::Never },
     Layer { name: "quorate-shadow", uses: &["quorate-random", "quorate-proto", "quorate-disk", "quorate-snap", "quorate-backend", "quorate-mvcc", "quorate-auth", "quorate-core"], tokio: Tokio::Never },
-    Layer { name: "quorate-insight", uses: &["quorate-random", "quorate-go-std", "quorate-proto", "quorate-core"], tokio: Tokio::Never },
+    Layer { name: "quorate-insight", uses: &["quorate-random", "quorate-go-std", "quorate-proto", "quorate-kubernetes", "quorate-core"], tokio: Tokio::Never },
     Layer { name: "quorate-limits", uses: &["quorate-proto", "quorate-disk", "quorate-backend", "quorate-mvcc", "quorate-core", "quorate-insight"], tokio: Tokio::Never },
     Layer { name: "quorate-console", uses: &["quorate-proto", "quorate-kubernetes", "quorate-insight"], tokio: Tokio::Never },
     Layer { name: "quorate-background", uses: &["quorate-core"], tokio: Tokio::Never },
@@ -79,7 +79,7 @@ const LAYERS: &[Layer] = &[
         tokio: Tokio::Must },
     // Backups are files of the lower crates. Restoring one creates a data directory by the same rules as a member does.
     Layer { name: "quorate-ctl",
-        uses: &["quorate-go-std", "quorate-proto", "quorate-dns", "quorate-tls", "quorate-client", "quorate-config", "quorate-discovery", "quorate-disk", "quorate-snap", "quorate-backend", "quorate-core", "quorate-etcd-data", "quorate-v2", "quorate-archive", "quorate-bucket", "quorate-insight", "quorate-console"],
+        uses: &["quorate-go-std", "quorate-proto", "quorate-dns", "quorate-tls", "quorate-client", "quorate-config", "quorate-discovery", "quorate-disk", "quorate-snap", "quorate-backend", "quorate-core", "quorate-etcd-data", "quorate-v2", "quorate-archive", "quorate-bucket", "quorate-kubernetes", "quorate-insight", "quorate-console"],
         tokio: Tokio::May },
     Layer { name: "quorate-log", uses: &["quorate-go-std", "quorate-disk"], tokio: Tokio::Never },
     Layer { name: "quorate-config", uses: &["quorate-go-std", "quorate-proto", "quorate-disk", "quorate-log", "quorate-tls"], tokio: Tokio::May },

@@ -65,11 +65,6 @@ fn quoted_len(text: &[u8]) -> Option<usize> {
     }
 }
 
-/// Returns a text as one word of a POSIX shell.
-pub(crate) fn quote_word(text: &str) -> String {
-    format!("'{}'", text.replace('\'', r"'\''"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

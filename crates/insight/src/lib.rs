@@ -8,12 +8,14 @@
 //! | why a call was slow | [`slow`], [`stalls`] | its waits, and the long steps of the log and the raft loop |
 //! | who changed a key | [`audit`], [`authors`] | each revision, on the member that has proposed it |
 //! | what has happened | [`events`], [`day`] | the steps of the member, and its metrics once a minute |
+//! | what was deleted | [`deletions`], [`selection`] | the changes in the history or in the archive |
 //!
 //! Nothing here is replicated, or touches a file or a clock. [`operator`] and [`service`] have the messages, and [`query`] their client side.
 
 pub mod audit;
 pub mod authors;
 pub mod day;
+pub mod deletions;
 pub mod doctor;
 pub mod events;
 pub mod heat;
@@ -21,8 +23,10 @@ pub mod limits;
 mod member;
 mod metrics;
 pub mod operator;
+pub mod pattern;
 pub mod query;
 mod ring;
+pub mod selection;
 pub mod service;
 pub mod slow;
 pub mod space;
@@ -30,6 +34,7 @@ pub mod stalls;
 pub mod status_error;
 pub mod text;
 pub mod traffic;
+pub mod undo;
 
 pub use member::Insight;
 pub use metrics::{Metrics, select_metrics};

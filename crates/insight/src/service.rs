@@ -2,6 +2,7 @@
 //! an [`ActivityRequest`] and a [`MemberActivity`] as JSON too. Keys are [escaped](crate::text::escape).
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use quorate_core::DatedMark;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -159,6 +160,8 @@ pub struct HistoryRequest {
     pub limit: usize,
     /// True if versions are listed without their values once the response is large. Otherwise it ends there.
     pub is_brief: bool,
+    /// True if the response should have the times of all revisions.
+    pub wants_times: bool,
 }
 
 impl Request for HistoryRequest {
@@ -180,6 +183,44 @@ pub struct HistoryResponse {
     pub has_deletions: bool,
     /// True if the member reaches no leader, so that there may be newer versions.
     pub is_stale: bool,
+    /// The times of the revisions, if they were asked for. They are empty before release 0.1.6.
+    pub times: RevisionTimes,
+}
+
+/// Ascending revisions, each with the time in milliseconds since 1970 of those since the one before it, if that is known.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct RevisionTimes(Vec<(i64, Option<u64>)>);
+
+impl RevisionTimes {
+    /// Takes the times from a member's marks. A late mark has none, because the cluster had its revisions earlier.
+    #[must_use]
+    pub fn new(marks: &[DatedMark]) -> Self {
+        let time_of =
+            |dated: &DatedMark| dated.late_since_ms.is_none().then_some(dated.mark.time_ms);
+        Self(
+            marks
+                .iter()
+                .map(|dated| (dated.mark.revision, time_of(dated)))
+                .collect(),
+        )
+    }
+
+    /// Returns the approximate time of a revision.
+    #[must_use]
+    pub fn of(&self, revision: i64) -> Option<u64> {
+        let at = self.0.partition_point(|(marked, _)| *marked < revision);
+        self.0.get(at).or(self.0.last())?.1
+    }
+
+    /// Returns the last revision that is known to be older than a time, or else 0.
+    #[must_use]
+    pub fn last_before(&self, unix_ms: u64) -> i64 {
+        let is_older = |(_, time): &&(i64, Option<u64>)| time.is_some_and(|time| time < unix_ms);
+        self.0
+            .iter()
+            .rfind(is_older)
+            .map_or(0, |(revision, _)| *revision)
+    }
 }
 
 /// A put or a deletion.

@@ -140,18 +140,30 @@ fn is_prefix(key: &[u8], end: &[u8]) -> bool {
         || common_prefix(key, end) == key && prefix_end(key) == end
 }
 
-/// Returns the `rollback` command for a prefix, without its target. The prefix is given in hexadecimal if it has any
-/// character that JSON would escape or that a terminal or a shell would change, or if it looks like a flag.
+/// Returns the `rollback` command for a prefix, without its target.
 #[must_use]
 pub fn rollback_command(prefix: &[u8]) -> String {
+    format!("quoratectl rollback {}", key_argument(prefix))
+}
+
+/// Returns a key or a prefix as an argument of `rollback`. It is given in hexadecimal if it has any character that JSON would escape or
+/// that a terminal or a shell would change, or if it looks like a flag.
+#[must_use]
+pub fn key_argument(key: &[u8]) -> String {
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/_.:,+-=@".contains(byte);
-    match prefix.iter().all(is_plain) && !prefix.starts_with(b"-") {
-        true => format!("quoratectl rollback '{}'", escape(prefix)),
+    match key.iter().all(is_plain) && !key.starts_with(b"-") {
+        true => format!("'{}'", escape(key)),
         false => {
-            let digits = String::from_iter(prefix.iter().map(|byte| format!("{byte:02x}")));
-            format!("quoratectl rollback --prefix-hex {digits}")
+            let digits = String::from_iter(key.iter().map(|byte| format!("{byte:02x}")));
+            format!("--prefix-hex {digits}")
         }
     }
+}
+
+/// Quotes a word for a POSIX shell.
+#[must_use]
+pub fn quote_word(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_insight::limits::{Amounts, GUARD_RULE};
+use quorate_insight::pattern::matched_len;
 use quorate_insight::text::unescape;
 
 use crate::amounts;
@@ -105,12 +106,7 @@ impl Rule {
     /// Returns the length of the key's prefix that this rule matches, or `None` if it does not match. A `*` extends up
     /// to the first occurrence of the byte that follows it in the rule.
     fn matched(&self, key: &[u8]) -> Option<usize> {
-        let mut rest = key.strip_prefix(&self.head[..])?;
-        for tail in &self.tails {
-            let child_len = rest.iter().position(|byte| *byte == tail[0])?;
-            rest = rest[child_len..].strip_prefix(&tail[..])?;
-        }
-        Some(key.len() - rest.len())
+        matched_len(&self.head, &self.tails, key)
     }
 
     /// Returns its prefix, with each `*`.

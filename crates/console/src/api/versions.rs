@@ -26,6 +26,7 @@ pub(super) async fn history(
         // One more version is read, so that the oldest one shown can be compared with its predecessor.
         limit: count.unwrap_or(VERSIONS_MAX).clamp(1, VERSIONS_MAX) + 1,
         is_brief: true,
+        wants_times: false,
     };
     let history = query::history(cluster, &request).await?;
     let key = key.to_vec();
@@ -60,6 +61,7 @@ pub(super) async fn value(
         before: revision.saturating_add(1),
         limit: 1,
         is_brief: false,
+        wants_times: false,
     };
     match query::history(cluster, &request).await?.versions.pop() {
         // Version 0 is a deletion.

@@ -1,9 +1,10 @@
-//! The commands `backup` and `rollback`, which etcdctl does not have.
+//! The commands that read the archive: `backup`, `history` and `rollback`. etcdctl does not have them.
 
 use quorate_go_std::pflag::{Flag, Kind};
 
 use super::command_tree::{Action, Command};
-use super::commands::{CLUSTER, command_group, subcommand, top_level_command};
+use super::commands::{CLUSTER, KV, command_group, subcommand, top_level_command};
+use super::insight::{LIMIT, SHOW_MANAGED_FIELDS, SHOW_SECRETS};
 
 /// Expands to the flags that lead to the archive, around those of one command, whose names sort between them.
 macro_rules! with_archive {
@@ -24,6 +25,37 @@ macro_rules! with_archive {
     };
 }
 
+/// The flags that lead to the archive.
+pub(crate) const ARCHIVE_FLAGS: &[Flag] = with_archive!([SKIP_DIGEST_CHECK, TIMELINE]);
+
+const CRD: Flag = Flag::text(
+    "crd",
+    "select a Kubernetes CustomResourceDefinition, such as widgets.example.com, with its objects",
+);
+const ETCD_PREFIX: Flag = Flag::new(
+    "etcd-prefix",
+    Kind::Text,
+    "/registry",
+    "the --etcd-prefix of the Kubernetes API server",
+);
+const NAMESPACE: Flag = Flag::text(
+    "namespace",
+    "select a Kubernetes namespace with its objects",
+)
+.short(b'n');
+const EXACT: Flag = Flag::boolean("exact", "select one key instead of a prefix");
+const ONLY_DELETED: Flag = Flag::boolean(
+    "only-deleted",
+    "only bring back deleted keys, and leave other changes alone",
+);
+const PREFIX: Flag = Flag::boolean("prefix", "select all keys with this prefix");
+const SINCE: Flag = Flag::new(
+    "since",
+    Kind::Text,
+    "2d",
+    "omit changes before this time, such as 90m, 7d or '2026-12-26 14:05'",
+);
+const UNTIL: Flag = Flag::text("until", "omit changes after this time");
 const TIMELINE: Flag = Flag::text("timeline", "timeline ID, as shown by `backup list`");
 const TO_REVISION: Flag = Flag::int("to-revision", "target revision");
 const TO_TIME: Flag = Flag::text(
@@ -106,12 +138,17 @@ pub(super) const BACKUP: Command = command_group(
 
 pub(super) const ROLLBACK: Command = top_level_command(
     CLUSTER,
-    "rollback <prefix>",
-    "Rolls back a prefix to a revision, a point in time or a snapshot",
+    "rollback <prefix or pattern>",
+    "Rolls back keys to a revision, a point in time or a snapshot",
     with_archive!(
         [
+            CRD,
             DRY_RUN,
+            ETCD_PREFIX,
+            EXACT,
             FROM_SNAPSHOT,
+            NAMESPACE,
+            ONLY_DELETED,
             PREFIX_HEX,
             SKIP_DIGEST_CHECK,
             TIMELINE,
@@ -122,4 +159,30 @@ pub(super) const ROLLBACK: Command = top_level_command(
         YES
     ),
     Action::Rollback,
+);
+
+pub(super) const UNDO: Command = Command {
+    usage: "undo <prefix or pattern>",
+    short: "Alias for rollback",
+    ..ROLLBACK
+};
+
+pub(super) const HISTORY: Command = top_level_command(
+    KV,
+    "history [options] <key or pattern>",
+    "Shows the versions of a key, or the changes and deletions of several keys",
+    with_archive!([
+        CRD,
+        ETCD_PREFIX,
+        LIMIT,
+        NAMESPACE,
+        PREFIX,
+        SHOW_MANAGED_FIELDS,
+        SHOW_SECRETS,
+        SINCE,
+        SKIP_DIGEST_CHECK,
+        TIMELINE,
+        UNTIL
+    ]),
+    Action::History,
 );

@@ -74,6 +74,7 @@ pub(crate) enum Action {
     SnapshotStatus,
     Top,
     Du,
+    Ls,
     Export,
     Import,
     Slow,
@@ -113,8 +114,9 @@ pub(crate) struct Command {
 }
 
 /// Commands without an abbreviation, so that those of etcdctl's commands stay unambiguous.
-const UNABBREVIATED: [Action; 5] = [
+const UNABBREVIATED: [Action; 6] = [
     Action::Doctor,
+    Action::Ls,
     Action::MemberPrune,
     Action::MemberReplace,
     Action::Rollback,

@@ -1,11 +1,11 @@
-//! The commands `du`, `slow`, `events`, `history` and `console`, which etcdctl does not have.
+//! The commands `du`, `ls`, `slow`, `events` and `console`, which etcdctl does not have.
 
 use quorate_go_std::pflag::{Flag, Kind};
 
 use super::command_tree::{Action, Command};
 use super::commands::{CLUSTER, KV, top_level_command};
 
-const LIMIT: Flag = Flag::new("limit", Kind::Int, "20", "maximum number of results");
+pub(super) const LIMIT: Flag = Flag::new("limit", Kind::Int, "20", "maximum number of results");
 
 pub(super) const SHOW_MANAGED_FIELDS: Flag = Flag::boolean(
     "show-managed-fields",
@@ -28,12 +28,12 @@ pub(super) const DU: Command = top_level_command(
     Action::Du,
 );
 
-pub(super) const HISTORY: Command = top_level_command(
+pub(super) const LS: Command = top_level_command(
     KV,
-    "history [options] <key>",
-    "Shows the versions of a key and what changed in each",
-    &[LIMIT, SHOW_MANAGED_FIELDS, SHOW_SECRETS],
-    Action::History,
+    "ls [prefix]",
+    "Lists one level of keys",
+    &[],
+    Action::Ls,
 );
 
 pub(super) const SLOW: Command = top_level_command(

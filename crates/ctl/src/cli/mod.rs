@@ -14,3 +14,5 @@ mod shadow;
 mod transfer;
 mod utility;
 mod v2;
+
+pub(crate) use backup::ARCHIVE_FLAGS;

@@ -4,14 +4,14 @@
 
 use quorate_go_std::pflag::{Flag, Kind};
 
-use super::backup::{BACKUP, ROLLBACK};
+use super::backup::{BACKUP, HISTORY, ROLLBACK, UNDO};
 use super::command_tree::{Action, Chosen, Command};
 use super::commands::{
     CLUSTER, EMPTY_COMMAND, ROOT, SNAPSHOT, WRITE_OUT, command_group, subcommand, top_level_command,
 };
 use super::data::DATA;
 use super::healing::{DOCTOR, SCRUB};
-use super::insight::{CONSOLE, DU, EVENTS, HISTORY, SLOW};
+use super::insight::{CONSOLE, DU, EVENTS, LS, SLOW};
 use super::shadow::SHADOW;
 use super::transfer::{EXPORT, IMPORT};
 use super::utility::{COMPLETION, HELP, VERSION};
@@ -37,9 +37,9 @@ pub(super) static QUORATECTL: Command = Command {
     ..ROOT
 };
 
-const ADDED: [Command; 17] = [
-    BACKUP, CONSOLE, DATA, DOCTOR, DU, EVENTS, EXPORT, HASH_KV, HISTORY, IMPORT, MIGRATE, ROLLBACK,
-    SCRUB, SHADOW, SLOW, TOP, V2,
+const ADDED: [Command; 19] = [
+    BACKUP, CONSOLE, DATA, DOCTOR, DU, EVENTS, EXPORT, HASH_KV, HISTORY, IMPORT, LS, MIGRATE,
+    ROLLBACK, SCRUB, SHADOW, SLOW, TOP, UNDO, V2,
 ];
 
 static ALL: [Command; ROOT.children.len() + ADDED.len()] = {

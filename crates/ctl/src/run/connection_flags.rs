@@ -2,9 +2,9 @@
 
 use quorate_client::Settings;
 use quorate_go_std::pflag::Flags;
+use quorate_insight::text::quote_word;
 
 use crate::cli::env::variable;
-use crate::shell_words::quote_word;
 
 /// Returns the connection flags that the user gave, for appending to a suggested command. Each has a space before it
 /// and is quoted for a shell. Passwords are left out.

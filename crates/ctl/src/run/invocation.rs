@@ -160,6 +160,7 @@ impl Invocation {
             Some(
                 Action::Du
                 | Action::Slow
+                | Action::Events
                 | Action::History
                 | Action::Console
                 | Action::Top
@@ -241,6 +242,14 @@ impl Invocation {
 }
 
 impl Connected {
+    /// Creates the client again without warnings, for a command that expects refusals and reports them itself.
+    pub(crate) async fn silence(&mut self) -> Outcome {
+        self.settings.warn = |_| {};
+        let client = Client::new(self.settings.clone()).await;
+        self.client = client.map_err(to_failure)?;
+        Ok(())
+    }
+
     /// Returns the time that is `--command-timeout` from now.
     pub(crate) fn deadline(&self) -> Deadline {
         Instant::now().checked_add(self.flags.duration("command-timeout"))

@@ -8,6 +8,7 @@ mod check;
 mod concurrency;
 mod connection_flags;
 mod data;
+mod destination;
 mod doctor;
 mod elect;
 mod endpoint;
@@ -19,9 +20,11 @@ mod kv_requests;
 mod lease;
 mod liveness;
 mod lock;
+mod ls;
 mod member;
 mod mirror;
 mod offline;
+mod past;
 mod process_tree;
 mod prune;
 mod refusal;
@@ -31,6 +34,7 @@ mod retry;
 mod role;
 mod rollback;
 mod scrub;
+mod selection;
 mod shadow;
 mod snapshot;
 mod system;
@@ -277,6 +281,7 @@ async fn run(action: Action, invocation: Invocation) -> Outcome {
         Action::CheckPerf => check::perf(invocation).await,
         Action::CheckDatascale => check::datascale(invocation).await,
         Action::Top => top::top(invocation).await,
+        Action::Ls => ls::ls(invocation).await,
         Action::Du => insight::du(invocation).await,
         Action::Export => transfer::export(invocation).await,
         Action::Import => transfer::import(invocation).await,

@@ -45,7 +45,7 @@ fn continuous_backup_is_enabled_checked_and_encrypted() {
 #[test]
 fn changes_are_undone() {
     let _turn = share_machine();
-    let [preview, roll_back, from_snapshot] =
+    let [find, preview, roll_back, from_snapshot] =
         blocks(include_str!("../../../../docs/operate/undo.md"));
     let mut site = Site::start(1);
     site.sh("quoratectl put /app/a 1; quoratectl put /app/b 1; quoratectl snapshot save backup.db");
@@ -53,6 +53,7 @@ fn changes_are_undone() {
     let before = site.sh(read);
     site.note_time();
     site.sh("quoratectl del /app/a; quoratectl put /app/b 2; quoratectl put /app/c 2");
+    assert_has(&site.run(&find), &["deleted /app/a", "created /app/c"]);
     assert_has(&site.run(&preview), &["to revision 4"]);
     assert_ne!(site.sh(read), before);
     site.set("REVISION", "4");

@@ -24,12 +24,15 @@ use super::Invocation;
 use crate::cli::command_tree::Action;
 use crate::failure::{Failure, Outcome};
 use crate::input;
-use crate::terminal::{print, print_error, show_progress};
+use crate::run::past::archive_url;
+use crate::terminal::{escape_line, print, print_error, show_progress};
 
 /// Runs the `backup` subcommand `action`: `restore`, `verify`, `delete`, `list` or `status`.
 pub(super) async fn run(invocation: Invocation, action: Action) -> Outcome {
+    let Some(location) = Location::of(&invocation.flags)? else {
+        return Err(missing_url(invocation).await);
+    };
     let Invocation { flags, args, .. } = invocation;
-    let location = Location::of(&flags)?.ok_or_else(|| Failure::bad_args("--url is required"))?;
     let is_json = flags.string("write-out") == "json";
     if action == Action::BackupRestore {
         let [file] = &args[..] else {
@@ -55,6 +58,23 @@ pub(super) async fn run(invocation: Invocation, action: Action) -> Outcome {
         }
         _ => location.read(move |opened| status(opened, is_json)).await,
     }
+}
+
+/// Returns the error of a command without an archive. If the command has `--endpoints`, it names the archive of that member.
+async fn missing_url(invocation: Invocation) -> Failure {
+    let ask_member = async {
+        invocation.flags.is_given("endpoints").then_some(())?;
+        let mut ctx = invocation.connect().await.ok()?;
+        ctx.silence().await.ok()?;
+        archive_url(&ctx).await
+    };
+    Failure::bad_args(match ask_member.await {
+        Some(url) => format!(
+            "--url is required; the member writes to {}",
+            escape_line(&url)
+        ),
+        None => "--url is required".to_owned(),
+    })
 }
 
 /// Returns the output of `backup list`.

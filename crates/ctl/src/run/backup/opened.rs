@@ -1,12 +1,14 @@
 //! An archive as the commands use it: opened by the flags, and read on a thread of its own.
 
 use std::cell::Cell;
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_archive::{
-    Archive, Catalog, Error, Fault, Plan, Replay, ReplayOptions, Scope, Selector, Stage, Target,
+    Archive, BaseName, Catalog, Chain, Error, Fault, Plan, Replay, ReplayOptions, Scanned, Scope,
+    Selector, Stage, Target,
 };
 use quorate_bucket::Settings;
 use quorate_core::{ApplyError, humanized};
@@ -214,6 +216,19 @@ impl Opened {
             print_error(&format!("Warning: the base snapshot {}", Fault::Suspect));
         }
         Ok(replay)
+    }
+
+    /// Calls `visit` after each revision of a chain from one of its bases on, with temporary files in `dir`. Returns the last one.
+    pub(in crate::run) fn scan(
+        &self,
+        chain: &Chain,
+        base: BaseName,
+        dir: &Path,
+        visit: &mut dyn FnMut(Scanned<'_>) -> ControlFlow<()>,
+    ) -> Outcome<i64> {
+        let progress = progress();
+        let options = self.options(dir, &progress);
+        quorate_archive::scan(&self.archive, chain, base, options, visit).map_err(failure)
     }
 
     /// Returns the options of a replay that has its temporary files in `dir` and is never canceled.

@@ -22,7 +22,6 @@ use super::invocation::{Connected, to_failure};
 use crate::failure::{Failure, Outcome, exit_status};
 use crate::metrics::fetch_metrics;
 use crate::range::prefix_range;
-use crate::shell_words::quote_word;
 use crate::terminal::print;
 
 /// Longest time of a request of a check.
@@ -215,7 +214,7 @@ async fn check_prefix_is_unused(ctx: &Connected, mark: &str) -> Outcome {
     let text = ctx.flags.string("prefix");
     let needs_quoting = text.is_empty() || text.starts_with('-') || !text.chars().all(is_plain);
     let word = if needs_quoting {
-        format!("-- {}", quote_word(&text))
+        format!("-- {}", quorate_insight::text::quote_word(&text))
     } else {
         text
     };

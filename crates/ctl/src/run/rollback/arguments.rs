@@ -4,14 +4,15 @@ use std::path::PathBuf;
 
 use quorate_archive::Target;
 use quorate_go_std::pflag::Flags;
-use quorate_insight::text::rollback_command;
+use quorate_insight::selection::Selection;
+use quorate_kubernetes::{Container, Registry};
 
 use crate::failure::{Failure, Outcome};
-use crate::run::Invocation;
 use crate::run::backup::moment;
 use crate::run::backup::opened::Location;
 use crate::run::connection_flags::connection_flags;
 use crate::run::invocation::{Connected, file_flag};
+use crate::run::{Invocation, selection};
 
 /// Flags that mean nothing for a snapshot file. It has no times, and its revisions need not be those of the cluster.
 const NOT_WITH_SNAPSHOT: [&str; 6] = [
@@ -27,19 +28,31 @@ const NOT_WITH_SNAPSHOT: [&str; 6] = [
 pub(super) enum Wanted {
     /// A moment of the cluster, and the archive that may have it.
     Moment(Target, Option<Box<Location>>),
+    /// The moment before the last deletion of a namespace or a definition.
+    BeforeDeletion(Registry, Container, Option<Box<Location>>),
     /// A snapshot file, and a revision in it other than the newest.
     Snapshot(PathBuf, Option<i64>),
 }
 
 impl Wanted {
     /// Reads the target state from `--to-revision`, `--to-time` and `--from-snapshot`.
-    pub(super) fn of(flags: &Flags) -> Outcome<Self> {
+    pub(super) fn of(flags: &Flags, selection: &Selection) -> Outcome<Self> {
         if !flags.is_given("from-snapshot") {
-            return match moment::target(flags)? {
-                Target::Latest => Err(Failure::bad_args(
+            let location = Location::of(flags)?.map(Box::new);
+            return match (moment::target(flags)?, selection) {
+                (Target::Latest, Selection::Container(registry, container))
+                    if !flags.is_given("until-revision") =>
+                {
+                    Ok(Self::BeforeDeletion(
+                        registry.clone(),
+                        container.clone(),
+                        location,
+                    ))
+                }
+                (Target::Latest, _) => Err(Failure::bad_args(
                     "rollback needs --to-revision, --to-time or --from-snapshot",
                 )),
-                target => Ok(Self::Moment(target, Location::of(flags)?.map(Box::new))),
+                (target, _) => Ok(Self::Moment(target, location)),
             };
         }
         if let Some(name) = NOT_WITH_SNAPSHOT.iter().find(|name| flags.is_given(name)) {
@@ -56,8 +69,31 @@ impl Wanted {
     }
 }
 
-/// Returns the prefix to roll back: the only argument, or else `--prefix-hex`.
-pub(super) fn prefix(invocation: &Invocation) -> Outcome<Vec<u8>> {
+/// The keys to roll back.
+pub(super) struct Keys {
+    pub(super) selection: Selection,
+    /// Another meaning of the argument, which applies if no key has it as a prefix.
+    pub(super) pattern: Option<Selection>,
+}
+
+impl Keys {
+    pub(super) fn of(invocation: &Invocation) -> Outcome<Self> {
+        let Invocation { flags, args, .. } = invocation;
+        let is_exact = flags.bool("exact");
+        let has_key = !args.is_empty() || flags.is_given("prefix-hex") || is_exact;
+        let selection = match selection::container(flags, has_key)? {
+            Some(container) => container,
+            None if is_exact => Selection::Key(prefix(invocation)?),
+            None => Selection::Prefix(prefix(invocation)?),
+        };
+        let argument = args.first().filter(|_| !is_exact);
+        let pattern = argument.and_then(|argument| selection::pattern(argument));
+        Ok(Self { selection, pattern })
+    }
+}
+
+/// Returns the only argument, or else `--prefix-hex`.
+fn prefix(invocation: &Invocation) -> Outcome<Vec<u8>> {
     let digits = invocation.flags.bytes("prefix-hex");
     match &invocation.args[..] {
         [prefix] if digits.is_empty() => Ok(prefix.clone()),
@@ -82,11 +118,11 @@ fn decode_hex(digits: &[u8]) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-/// Returns the command that puts the prefix back to a revision. It reaches the same cluster, and has no password.
-pub(super) fn undo_command(ctx: &Connected, prefix: &[u8], revision: i64) -> String {
+/// Returns the command that puts the keys back to a revision. It reaches the same cluster, and has no password.
+pub(super) fn undo_command(ctx: &Connected, selection: &Selection, revision: i64) -> String {
     format!(
-        "{} --to-revision {revision}{}",
-        rollback_command(prefix),
+        "quoratectl rollback {} --to-revision {revision}{}",
+        selection.arguments(),
         connection_flags(&ctx.flags, &ctx.settings)
     )
 }

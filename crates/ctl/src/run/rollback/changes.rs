@@ -1,37 +1,24 @@
-//! The difference between a prefix as it was and as it is. It is kept in a temporary file, since it may be large.
+//! The difference between the selected keys as they were and as they are.
 
 use std::collections::BTreeMap;
-use std::io::{BufReader, BufWriter, Read as _, Seek as _, Write as _};
 
-use prost::Message;
 use quorate_client::RetryPolicy;
+use quorate_kubernetes::{Identity, Registry, Written, is_terminating};
 use quorate_proto::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
 use quorate_proto::mvccpb::KeyValue;
 use serde::Serialize;
-use tempfile::SpooledTempFile;
 
+use super::change_file::{Change, ChangeReader, ChangeWriter};
+use super::needs::Needs;
 use super::pages::Pages;
 use super::report::Report;
 use crate::failure::Outcome;
 use crate::run::invocation::Connected;
-use crate::spool::{self, failed};
+use crate::run::selection::registry;
 use crate::terminal::show_progress;
 
 /// Number of keys of each kind that are listed, except in a dry run.
 const LISTED_MAX: u64 = 20;
-
-/// One key to put back.
-#[derive(Clone, PartialEq, Message)]
-pub(super) struct Change {
-    #[prost(bytes = "bytes", tag = "1")]
-    pub(super) key: bytes::Bytes,
-    /// The key as it was; `None` to delete it.
-    #[prost(message, optional, tag = "2")]
-    pub(super) old: Option<KeyValue>,
-    /// Revision of its last change when the difference was computed; 0 if it did not exist.
-    #[prost(int64, tag = "3")]
-    pub(super) seen_revision: i64,
-}
 
 /// Numbers of keys, by what happens to them.
 #[derive(Clone, Copy, Default, Serialize)]
@@ -46,10 +33,23 @@ pub(super) struct Counts {
 }
 
 /// All changes, in the order of their keys.
-pub(super) struct Changes {
+pub(super) struct Changes<File = ChangeReader> {
     pub(super) counts: Counts,
-    file: BufReader<SpooledTempFile>,
-    unread: u64,
+    /// True if the selection has a key in any of the compared states.
+    pub(super) has_keys: bool,
+    /// The objects of Kubernetes, whose order matters, with their positions in `object_file`.
+    pub(super) objects: Vec<Written>,
+    pub(super) positions: Vec<u64>,
+    pub(super) object_file: File,
+    pub(super) other_file: File,
+}
+
+/// The versions of one key.
+struct Versions {
+    old: Option<KeyValue>,
+    /// The version to undo: that at `--until-revision`, or else the current one.
+    undone: Option<KeyValue>,
+    now: Option<KeyValue>,
 }
 
 impl Changes {
@@ -59,48 +59,42 @@ impl Changes {
     ///
     /// With `until`, a key is only rolled back if it changed between `old` and `until`, and has not changed since.
     pub(super) async fn between<'a>(
-        ctx: &Connected,
+        ctx: &'a Connected,
         old: &mut Pages<'a>,
         mut until: Option<&mut Pages<'a>>,
         now: &mut Pages<'a>,
         report: &mut Report,
     ) -> Outcome<Self> {
         let lists_all = ctx.flags.bool("dry-run");
-        let mut file = BufWriter::new(spool::new());
-        let mut counts = Counts::default();
+        let only_deleted = ctx.flags.bool("only-deleted");
+        let registry = registry(&ctx.flags);
+        let mut needs = Needs::new(ctx, registry.clone());
+        let mut changes = Changes::new();
         // Whether each lease still exists. ID 0 stands for no lease, which never prevents a write.
         let mut leases = BTreeMap::from([(0, true)]);
         while let Some(key) = first_key([Some(old), until.as_deref_mut(), Some(now)]).await? {
-            let now_kv = now.take(&key);
-            // `take_checked` fails if the old state comes from a shadow's archive, and the current key cannot descend from it.
-            let old_kv = old.take_checked(&key, now_kv.as_ref())?;
-            // The version to undo is the one at `until`, or else the current one.
-            let until_kv;
-            let undone_kv = match &mut until {
-                Some(until) => {
-                    until_kv = until.take_checked(&key, now_kv.as_ref())?;
-                    &until_kv
-                }
-                None => &now_kv,
-            };
-            // There is nothing to undo if the key is as it was, either now or at `until`.
-            if contents(&old_kv) == contents(&now_kv) || contents(&old_kv) == contents(undone_kv) {
+            changes.has_keys = true;
+            let versions = Versions::take(&key, old, until.as_deref_mut(), now)?;
+            let is_left_out = only_deleted && !versions.was_deleted(old.revision());
+            if is_left_out || !versions.has_changed() {
                 continue;
             }
+            let counts = &mut changes.counts;
             // A key that changed again after `until` keeps its newer value.
-            if contents(undone_kv) != contents(&now_kv) {
+            if contents(&versions.undone) != contents(&versions.now) {
                 counts.superseded += 1;
                 continue;
             }
-            let has_lease_ended = match &old_kv {
-                Some(kv) => !has_lease(ctx, &mut leases, kv.lease).await?,
-                None => false,
-            };
-            let (verb, count) = match (&old_kv, &now_kv) {
-                _ if has_lease_ended => ("skip", &mut counts.skipped),
-                (Some(_), Some(_)) => ("change", &mut counts.changed),
-                (Some(_), None) => ("create", &mut counts.created),
-                (None, _) => ("delete", &mut counts.deleted),
+            let is_replacement = versions.is_another_object(&versions.now, old.revision());
+            let (verb, count) = match &versions.old {
+                None => ("delete", &mut counts.deleted),
+                Some(kv) if !has_lease(ctx, &mut leases, kv.lease).await? => {
+                    ("skip", &mut counts.skipped)
+                }
+                Some(kv) if !needs.admit(kv, versions.now.is_none()).await? => continue,
+                Some(_) if is_replacement => ("replace", &mut counts.changed),
+                Some(_) if versions.now.is_some() => ("change", &mut counts.changed),
+                Some(_) => ("create", &mut counts.created),
             };
             *count += 1;
             if lists_all || *count <= LISTED_MAX {
@@ -112,45 +106,105 @@ impl Changes {
             } else if count.is_multiple_of(1_000) {
                 show_progress(&format!("comparing: {} changes", counts.total()));
             }
-            if has_lease_ended {
-                continue;
+            if verb != "skip" {
+                changes.add(&registry, key, versions, is_replacement)?;
             }
-            let change = Change {
-                key,
-                old: old_kv,
-                seen_revision: now_kv.map_or(0, |kv| kv.mod_revision),
-            };
-            let bytes = change.encode_to_vec();
-            file.write_all(&(bytes.len() as u64).to_le_bytes())
-                .map_err(failed)?;
-            file.write_all(&bytes).map_err(failed)?;
         }
         show_progress("");
-        let mut file = file.into_inner().map_err(|error| failed(error.into()))?;
-        file.rewind().map_err(failed)?;
-        Ok(Self {
-            counts,
-            file: BufReader::new(file),
-            unread: counts.total(),
-        })
+        report.warnings = needs.into_warnings().await;
+        changes.finish()
+    }
+}
+
+impl Changes<ChangeWriter> {
+    fn new() -> Self {
+        Self {
+            counts: Counts::default(),
+            has_keys: false,
+            objects: Vec::new(),
+            positions: Vec::new(),
+            object_file: ChangeWriter::new(),
+            other_file: ChangeWriter::new(),
+        }
     }
 
-    /// Reads the next change from the file, where each follows its length. Returns `None` after the last one.
-    pub(super) fn take_next(&mut self) -> Outcome<Option<Change>> {
-        let Some(unread) = self.unread.checked_sub(1) else {
-            return Ok(None);
+    fn add(
+        &mut self,
+        registry: &Registry,
+        key: bytes::Bytes,
+        versions: Versions,
+        is_replacement: bool,
+    ) -> Outcome {
+        let Versions { old, now, .. } = versions;
+        let either = old.as_ref().or(now.as_ref());
+        let object = either.and_then(|kv| Written::of(registry, &key, &kv.value, now.is_none()));
+        let change = Change {
+            key,
+            old,
+            seen_revision: now.map_or(0, |kv| kv.mod_revision),
+            is_replacement,
         };
-        self.unread = unread;
-        let mut size = [0; 8];
-        let mut bytes = Vec::new();
-        self.file.read_exact(&mut size).map_err(failed)?;
-        (&mut self.file)
-            .take(u64::from_le_bytes(size))
-            .read_to_end(&mut bytes)
-            .map_err(failed)?;
-        Change::decode(&bytes[..])
-            .map(Some)
-            .map_err(|error| failed(error.into()))
+        let Some(object) = object else {
+            return self.other_file.append(&change).map(drop);
+        };
+        self.objects.push(object);
+        self.positions.push(self.object_file.append(&change)?);
+        Ok(())
+    }
+
+    fn finish(self) -> Outcome<Changes> {
+        Ok(Changes {
+            counts: self.counts,
+            has_keys: self.has_keys,
+            objects: self.objects,
+            positions: self.positions,
+            object_file: self.object_file.finish()?,
+            other_file: self.other_file.finish()?,
+        })
+    }
+}
+
+impl Versions {
+    /// Takes a key from each state. Fails if an earlier one comes from a shadow's archive, and the current key cannot descend from it.
+    fn take<'a>(
+        key: &bytes::Bytes,
+        old: &mut Pages<'a>,
+        until: Option<&mut Pages<'a>>,
+        now: &mut Pages<'a>,
+    ) -> Outcome<Self> {
+        let now = now.take(key);
+        let old = old.take_checked(key, now.as_ref())?;
+        let undone = match until {
+            Some(until) => until.take_checked(key, now.as_ref())?,
+            None => now.clone(),
+        };
+        Ok(Self { old, undone, now })
+    }
+
+    /// Returns false if there is nothing to undo, because the key is as it was, either now or at `--until-revision`.
+    fn has_changed(&self) -> bool {
+        let old = contents(&self.old);
+        old != contents(&self.now) && old != contents(&self.undone)
+    }
+
+    /// Returns true if the version to undo shows that the old one, which is from `old_revision`, has been deleted or is being deleted.
+    fn was_deleted(&self, old_revision: i64) -> bool {
+        let is_gone = self
+            .undone
+            .as_ref()
+            .is_none_or(|kv| is_terminating(&kv.value));
+        self.old.is_some() && (is_gone || self.is_another_object(&self.undone, old_revision))
+    }
+
+    /// Returns true if a `later` version exists, and only has the name of the old one: the key has been deleted and created again.
+    fn is_another_object(&self, later: &Option<KeyValue>, old_revision: i64) -> bool {
+        let (Some(old), Some(later)) = (&self.old, later) else {
+            return false;
+        };
+        match (Identity::of(&old.value), Identity::of(&later.value)) {
+            (Some(old), Some(later)) => old.uid != later.uid,
+            _ => later.create_revision > old_revision,
+        }
     }
 }
 

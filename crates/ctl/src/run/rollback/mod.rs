@@ -1,7 +1,10 @@
-//! The command `rollback`: puts the keys with a prefix of a live cluster back to an earlier moment.
+//! The command `rollback`: puts some keys of a live cluster back to an earlier moment.
 
 mod arguments;
+mod change_file;
 mod changes;
+mod last_deletion;
+mod needs;
 mod old_state;
 mod pages;
 mod report;
@@ -9,35 +12,41 @@ mod snapshot_file;
 mod write;
 
 use quorate_archive::Target;
-use quorate_client::Client;
-use quorate_proto::etcdserverpb::ResponseHeader;
+use quorate_insight::selection::Selection;
+use quorate_insight::text::quote_word;
 
-use self::arguments::{Wanted, undo_command};
+use self::arguments::{Keys, Wanted, undo_command};
 use self::changes::Changes;
+use self::last_deletion::LastDeletion;
 use self::pages::{Origin, Pages};
 use self::report::Report;
 use super::Invocation;
 use super::backup::confirm;
-use super::backup::opened::{Location, until_signal};
-use super::invocation::{Connected, to_failure};
+use super::backup::opened::until_signal;
+use super::destination::Destination;
+use super::invocation::Connected;
+use super::past::header;
 use crate::failure::{Failure, Outcome};
 use crate::terminal::print_error;
 
+/// The earlier states that are compared with the current one.
+struct Earlier<'a> {
+    old: Pages<'a>,
+    /// The state up to which changes are undone, unless that is the current one.
+    until: Option<Pages<'a>>,
+}
+
 /// Runs `rollback`. If it fails or is interrupted while it writes, tells the user how to finish it.
 pub(super) async fn rollback(invocation: Invocation) -> Outcome {
-    let prefix = &arguments::prefix(&invocation)?;
-    let wanted = Wanted::of(&invocation.flags)?;
+    let keys = Keys::of(&invocation)?;
+    let wanted = Wanted::of(&invocation.flags, &keys.selection)?;
     let mut ctx = invocation.connect().await?;
-    // This first read logs warnings that explain an unreachable cluster. The client is then created again without
-    // warnings, because later refusals are expected and this command reports them itself.
-    header(&ctx, prefix).await?;
-    ctx.settings.warn = |_| {};
-    ctx.client = Client::new(ctx.settings.clone())
-        .await
-        .map_err(to_failure)?;
+    // This first read logs warnings that explain an unreachable cluster.
+    header(&ctx, &keys.selection).await?;
+    ctx.silence().await?;
     let mut report = Report::new(&ctx.flags);
     let mut unfinished = None;
-    let outcome = until_signal(run(&ctx, prefix, wanted, &mut report, &mut unfinished)).await;
+    let outcome = until_signal(run(&ctx, keys, wanted, &mut report, &mut unfinished)).await;
     if let Some(revision) = unfinished {
         let other_target = match ctx.flags.is_given("to-time") {
             true => format!(" with --to-revision {revision} instead of --to-time"),
@@ -55,40 +64,48 @@ pub(super) async fn rollback(invocation: Invocation) -> Outcome {
 /// to resume.
 async fn run(
     ctx: &Connected,
-    prefix: &[u8],
+    keys: Keys,
     wanted: Wanted,
     report: &mut Report,
     unfinished: &mut Option<i64>,
 ) -> Outcome {
-    let (mut old, mut until) = match wanted {
-        Wanted::Moment(target, location) => {
-            let old = old_state::find(ctx, prefix, target, location.clone()).await?;
-            let until = until(ctx, prefix, old.revision(), location).await?;
-            (old, until)
-        }
-        Wanted::Snapshot(path, revision) => {
-            let (revision, reader) = snapshot_file::open(report.text, path, revision).await?;
-            let old = Pages::new(ctx, Origin::Snapshot(reader), prefix, revision);
-            (old, None)
-        }
-    };
+    let mut selection = keys.selection;
+    let mut earlier = Earlier::open(ctx, &selection, wanted, report).await?;
+    let mut now = Pages::new(ctx, Origin::Current, &selection, 0);
+    if let Some(pattern) = keys.pattern
+        && earlier.old.peek().await?.is_none()
+        && now.peek().await?.is_none()
+    {
+        selection = pattern;
+        header(ctx, &selection).await?;
+        earlier = earlier.select(&selection);
+        now = now.select(&selection);
+    }
+    let destination = Destination::find(ctx).await;
+    if destination.is_source && !ctx.flags.bool("dry-run") {
+        return Err(refusal_of_shadow(ctx, &selection, &earlier, &destination));
+    }
+    let Earlier { mut old, mut until } = earlier;
     let revision = old.revision();
     let place = old.origin().description();
     let heading = format!("Rollback to revision {revision}, from {place}:");
     report.text.line(&heading);
-    let mut now = Pages::new(ctx, Origin::Current, prefix, 0);
     let changes = Changes::between(ctx, &mut old, until.as_mut(), &mut now, report).await?;
     report.revision = Some(revision);
     report.source = Some(old.origin().name());
     report.show_counts(changes.counts);
+    if !changes.has_keys {
+        return report_no_match(&selection, revision);
+    }
     if changes.counts.total() == 0 || ctx.flags.bool("dry-run") {
         return Ok(());
     }
     confirm(&ctx.flags, "Write these changes?").await?;
-    // The undo command is printed before the writes, so that the user has it after an interruption too. With
-    // `--until-revision` it is printed afterwards, because it needs the revision at which the writes end.
-    let undo = undo_command(ctx, prefix, header(ctx, prefix).await?.revision);
-    if until.is_none() {
+    // The undo command is printed before the writes, so that the user has it after an interruption too. If later writes
+    // are kept, it is printed afterwards, because it needs the revision at which the writes end.
+    let undo = undo_command(ctx, &selection, header(ctx, &selection).await?.revision);
+    let keeps_later_writes = until.is_some() || ctx.flags.bool("only-deleted");
+    if !keeps_later_writes {
         report.show_undo(undo.clone());
     }
     *unfinished = Some(revision);
@@ -96,35 +113,102 @@ async fn run(
     *unfinished = None;
     let total = format!("Keys rolled back: {}", report.written);
     report.text.line(&total);
-    if until.is_some() {
-        let end = header(ctx, prefix).await?.revision;
+    if keeps_later_writes {
+        let end = header(ctx, &selection).await?.revision;
         report.show_undo(format!("{undo} --until-revision {end}"));
     }
     unwritten.into_outcome()
 }
 
-/// Returns the keys at `--until-revision`, or `None` if that is not given. Fails if it is before the target revision
-/// `back_to`.
-async fn until<'a>(
-    ctx: &'a Connected,
-    prefix: &[u8],
-    back_to: i64,
-    location: Option<Box<Location>>,
-) -> Outcome<Option<Pages<'a>>> {
-    let revision = ctx.flags.int("until-revision");
-    if !ctx.flags.is_given("until-revision") {
-        return Ok(None);
-    } else if revision < back_to {
-        return Err(Failure::bad_args(
-            "--until-revision is earlier than the rollback target",
-        ));
+impl<'a> Earlier<'a> {
+    /// Finds the selected keys in the wanted state, and at `--until-revision` or at the end of the deletion.
+    async fn open(
+        ctx: &'a Connected,
+        selection: &Selection,
+        wanted: Wanted,
+        report: &Report,
+    ) -> Outcome<Self> {
+        let (target, until, location) = match wanted {
+            Wanted::Snapshot(path, revision) => {
+                let (revision, reader) = snapshot_file::open(report.text, path, revision).await?;
+                let old = Pages::new(ctx, Origin::Snapshot(reader), selection, revision);
+                return Ok(Self { old, until: None });
+            }
+            Wanted::Moment(target, location) => {
+                let until = ctx.flags.int("until-revision");
+                (
+                    target,
+                    ctx.flags.is_given("until-revision").then_some(until),
+                    location,
+                )
+            }
+            Wanted::BeforeDeletion(registry, container, location) => {
+                let deletion =
+                    LastDeletion::find(ctx, &registry, &container, location.as_deref()).await?;
+                report.text.line(&deletion.describe(&container));
+                (
+                    Target::Revision(deletion.begun - 1),
+                    deletion.ended,
+                    location,
+                )
+            }
+        };
+        let old = old_state::find(ctx, selection, target, location.clone()).await?;
+        let until = match until {
+            Some(revision) if revision < old.revision() => {
+                return Err(Failure::bad_args(
+                    "--until-revision is earlier than the rollback target",
+                ));
+            }
+            Some(revision) => {
+                Some(old_state::find(ctx, selection, Target::Revision(revision), location).await?)
+            }
+            None => None,
+        };
+        Ok(Self { old, until })
     }
-    let pages = old_state::find(ctx, prefix, Target::Revision(revision), location).await?;
-    Ok(Some(pages))
+
+    fn select(self, selection: &Selection) -> Self {
+        Self {
+            old: self.old.select(selection),
+            until: self.until.map(|until| until.select(selection)),
+        }
+    }
 }
 
-/// Returns a current response header of the cluster, from a linearizable read of the prefix.
-async fn header(ctx: &Connected, prefix: &[u8]) -> Outcome<ResponseHeader> {
-    let response = pages::range(ctx, &pages::request(prefix, 0, 1)).await;
-    Ok(response.map_err(to_failure)?.header.unwrap_or_default())
+/// Returns the error for a rollback at a shadow, with the same command for its source. The two have the same revisions.
+fn refusal_of_shadow(
+    ctx: &Connected,
+    selection: &Selection,
+    earlier: &Earlier<'_>,
+    source: &Destination,
+) -> Failure {
+    let mut words = vec!["quoratectl rollback".to_owned(), selection.arguments()];
+    if ctx.flags.is_given("from-snapshot") {
+        let path = quote_word(&ctx.flags.string("from-snapshot"));
+        words.push(format!("--from-snapshot {path}"));
+    }
+    if ctx.flags.bool("only-deleted") {
+        words.push("--only-deleted".to_owned());
+    }
+    words.push(format!("--to-revision {}", earlier.old.revision()));
+    if let Some(until) = &earlier.until {
+        words.push(format!("--until-revision {}", until.revision()));
+    }
+    Failure::error(format!(
+        "this member is a shadow, so nothing was changed. Run this on its source, with your credentials for that:\n{}{}",
+        words.join(" "),
+        source.flags
+    ))
+}
+
+/// Says that nothing is selected. For a plain prefix that is no error, because scripts roll back prefixes that may be unused.
+fn report_no_match(selection: &Selection, revision: i64) -> Outcome {
+    let keys = selection.describe();
+    let text = format!("no key matches {keys}, either at revision {revision} or now");
+    if matches!(selection, Selection::Prefix(_)) {
+        print_error(&format!("Warning: {text}"));
+        return Ok(());
+    }
+    Err(Failure::error(text))
 }

@@ -3,31 +3,32 @@
 use jiff::Timestamp;
 use quorate_archive::{Plan, Replay, Target};
 use quorate_client::{Client, RetryPolicy};
+use quorate_insight::selection::Selection;
 use quorate_proto::etcdserverpb::{RangeResponse, ResponseHeader};
 
-use super::header;
 use super::pages::{self, COMPACTED, Origin, Pages};
 use super::report::TextOutput;
 use crate::failure::{Failure, Outcome};
 use crate::run::backup::moment;
 use crate::run::backup::opened::{Location, Opened, describe_resolved_time, temp_dir};
 use crate::run::invocation::{Connected, to_failure};
+use crate::run::past::header;
 
-/// Returns the keys with `prefix` at `target`: from the cluster's history if it is not compacted, or else from the
+/// Returns the selected keys at `target`: from the cluster's history if it is not compacted, or else from the
 /// archive at `location`.
 pub(super) async fn find<'a>(
     ctx: &'a Connected,
-    prefix: &[u8],
+    selection: &Selection,
     mut target: Target,
     location: Option<Box<Location>>,
 ) -> Outcome<Pages<'a>> {
-    let now = header(ctx, prefix).await?;
+    let now = header(ctx, selection).await?;
     // With `--timeline`, only the archive is used, because that timeline may be another history than the cluster's.
     let may_use_cluster = !ctx.flags.is_given("timeline");
     // A time is first resolved to a revision by any member that can do so.
     if may_use_cluster && let Target::Time(time_ms) = target {
         for endpoint in &ctx.settings.endpoints {
-            let answer = ask_member(ctx, endpoint, prefix, now.cluster_id, time_ms).await;
+            let answer = ask_member(ctx, endpoint, selection, now.cluster_id, time_ms).await;
             if let Some((revision, applied_ms)) = answer {
                 let line = describe_resolved_time(time_ms, revision, applied_ms);
                 TextOutput::of(&ctx.flags).line(line.trim_end());
@@ -38,10 +39,10 @@ pub(super) async fn find<'a>(
     }
     if may_use_cluster
         && let Target::Revision(revision) = target
-        && has_revision(ctx, prefix, revision).await?
+        && has_revision(ctx, selection, revision).await?
     {
         let origin = Origin::History(location);
-        return Ok(Pages::new(ctx, origin, prefix, revision));
+        return Ok(Pages::new(ctx, origin, selection, revision));
     }
     let location = location.ok_or_else(|| needs_archive(target))?;
     let (replay, is_of_shadow) = replay(ctx, target, now, *location).await?;
@@ -50,7 +51,7 @@ pub(super) async fn find<'a>(
         replay,
         is_of_shadow,
     };
-    Ok(Pages::new(ctx, origin, prefix, revision))
+    Ok(Pages::new(ctx, origin, selection, revision))
 }
 
 /// Replays the archive up to `target`. `now` is a current response header of the cluster.
@@ -123,7 +124,7 @@ fn check_reached(opened: &Opened, plan: &Plan<'_>, now: ResponseHeader) -> Outco
 async fn ask_member(
     ctx: &Connected,
     endpoint: &str,
-    prefix: &[u8],
+    selection: &Selection,
     cluster_id: u64,
     time_ms: u64,
 ) -> Option<(i64, u64)> {
@@ -132,7 +133,7 @@ async fn ask_member(
     let mut settings = ctx.settings.clone();
     settings.endpoints = vec![endpoint.to_owned()];
     let client = Client::new(settings).await.ok()?;
-    let request = pages::request(prefix, 0, 1);
+    let request = pages::request(selection, 0, 1);
     let call = client.call(
         "KV/Range",
         &request,
@@ -156,8 +157,8 @@ async fn ask_member(
 }
 
 /// Returns false if the cluster has compacted a revision.
-async fn has_revision(ctx: &Connected, prefix: &[u8], revision: i64) -> Outcome<bool> {
-    match pages::range(ctx, &pages::request(prefix, revision, 1)).await {
+async fn has_revision(ctx: &Connected, selection: &Selection, revision: i64) -> Outcome<bool> {
+    match pages::range(ctx, &pages::request(selection, revision, 1)).await {
         Ok(_) => Ok(true),
         Err(error) if error.is(COMPACTED) => Ok(false),
         Err(error) => Err(to_failure(error)),

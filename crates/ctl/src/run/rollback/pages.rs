@@ -1,4 +1,4 @@
-//! Reads the keys of a prefix at one revision, in order.
+//! Reads the selected keys at one revision, in order.
 
 use std::collections::VecDeque;
 
@@ -6,16 +6,18 @@ use bytes::Bytes;
 use quorate_archive::{Replay, Target};
 use quorate_client::{CallError, RetryPolicy};
 use quorate_core::quorate_mvcc::{Reader, can_follow};
+use quorate_insight::selection::Selection;
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use quorate_proto::mvccpb::KeyValue;
 
+use super::old_state;
 use super::old_state::other_history;
 use super::report::TextOutput;
-use super::{header, old_state};
 use crate::failure::{Failure, Outcome};
-use crate::range::prefix_range;
+use crate::range::FROM_KEY;
 use crate::run::backup::opened::Location;
 use crate::run::invocation::{Connected, to_failure};
+use crate::run::past::header;
 
 pub(super) const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 /// Number of keys in one read. With the largest values that is 300 MB.
@@ -39,7 +41,7 @@ pub(super) enum Origin {
 pub(super) struct Pages<'a> {
     ctx: &'a Connected,
     origin: Origin,
-    prefix: Vec<u8>,
+    selection: Selection,
     /// Request for the next page.
     request: RangeRequest,
     has_more: bool,
@@ -65,15 +67,26 @@ impl Origin {
 }
 
 impl<'a> Pages<'a> {
-    pub(super) fn new(ctx: &'a Connected, origin: Origin, prefix: &[u8], revision: i64) -> Self {
+    pub(super) fn new(
+        ctx: &'a Connected,
+        origin: Origin,
+        selection: &Selection,
+        revision: i64,
+    ) -> Self {
         Self {
             ctx,
             origin,
-            prefix: prefix.to_vec(),
-            request: request(prefix, revision, PAGE_KEYS_MAX),
+            selection: selection.clone(),
+            request: request(selection, revision, PAGE_KEYS_MAX),
             has_more: true,
             page: VecDeque::new(),
         }
+    }
+
+    /// Begins again with other keys.
+    pub(super) fn select(self, selection: &Selection) -> Self {
+        let revision = self.revision();
+        Self::new(self.ctx, self.origin, selection, revision)
     }
 
     pub(super) fn origin(&self) -> &Origin {
@@ -87,13 +100,15 @@ impl<'a> Pages<'a> {
 
     /// Returns the next key, without taking it.
     pub(super) async fn peek(&mut self) -> Outcome<Option<Bytes>> {
-        if self.page.is_empty() && self.has_more {
+        while self.page.is_empty() && self.has_more {
             let page = self.read().await?;
             if let Some(last) = page.kvs.last() {
-                self.request.key = [&last.key[..], b"\0"].concat().into();
+                self.request.key = self.selection.skip_to(&last.key).into();
             }
-            self.has_more = page.more;
+            let end = &self.request.range_end;
+            self.has_more = page.more && (end == FROM_KEY || self.request.key < end);
             self.page = page.kvs.into();
+            self.page.retain(|kv| self.selection.contains(&kv.key));
         }
         Ok(self.page.front().map(|kv| kv.key.clone()))
     }
@@ -165,7 +180,7 @@ impl<'a> Pages<'a> {
             ))
         })?;
         TextOutput::of(&self.ctx.flags).line(&format!("Continuing from the archive: {cause}"));
-        let now = header(self.ctx, &self.prefix).await?;
+        let now = header(self.ctx, &self.selection).await?;
         let (replay, is_of_shadow) =
             old_state::replay(self.ctx, Target::Revision(revision), now, *location).await?;
         self.origin = Origin::Archive {
@@ -176,8 +191,8 @@ impl<'a> Pages<'a> {
     }
 }
 
-pub(super) fn request(prefix: &[u8], revision: i64, limit: i64) -> RangeRequest {
-    let (key, range_end) = prefix_range(prefix);
+pub(super) fn request(selection: &Selection, revision: i64, limit: i64) -> RangeRequest {
+    let (key, range_end) = selection.range();
     RangeRequest {
         key,
         range_end,

@@ -29,6 +29,8 @@ pub(super) struct Report {
     /// The listed changes, and the keys that were left. Both stay empty unless JSON is printed.
     changes: Vec<Listed>,
     left: Vec<Left>,
+    /// Warnings about the things that keys alone do not bring back.
+    pub(super) warnings: Vec<String>,
     /// Number of keys whose writes are acknowledged.
     pub(super) written: u64,
     undo: Option<String>,
@@ -105,6 +107,9 @@ impl Report {
             if count > 0 {
                 self.text.line(&format!("{count} skipped, because {why}"));
             }
+        }
+        for warning in &self.warnings {
+            self.text.line(&format!("Warning: {warning}"));
         }
         self.counts = Some(counts);
     }

@@ -1,14 +1,19 @@
 //! Writes the changes in transactions that succeed only if none of their keys has changed since it was read.
 
+use std::time::Duration;
+
+use bytes::Bytes;
 use prost::Message as _;
 use quorate_client::RetryPolicy;
+use quorate_kubernetes::{Step, order};
 use quorate_proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse,
 };
 
-use super::changes::{Change, Changes};
+use super::change_file::Change;
+use super::changes::Changes;
 use super::pages::range;
 use super::report::Report;
 use crate::failure::{Failure, Outcome};
@@ -19,6 +24,8 @@ use crate::terminal::show_progress;
 /// Largest number of keys in a transaction, and the size from which it gets no further one. Both fit etcd's defaults.
 const BATCH_KEYS_MAX: usize = 128;
 const BATCH_BYTES: usize = 512 << 10;
+/// Time in which the controllers of Kubernetes see a write.
+const CONTROLLER_PAUSE: Duration = Duration::from_secs(1);
 
 /// Numbers of the keys that were left as they are, except those whose lease has ended.
 #[derive(Default)]
@@ -46,69 +53,145 @@ impl Left {
     }
 }
 
-/// Writes all changes in batches. Keys that cannot be written are listed in `report`, and counted in the result.
+/// Collects changes, and writes them in batches.
+struct Writer<'a> {
+    ctx: &'a Connected,
+    report: &'a mut Report,
+    batch: Vec<Change>,
+    batch_bytes: usize,
+    left: Left,
+    total: u64,
+}
+
+/// Writes all changes. Keys that cannot be written are listed in `report`, and counted in the result.
 pub(super) async fn write_all(
     ctx: &Connected,
     mut changes: Changes,
     report: &mut Report,
 ) -> Outcome<Left> {
-    let mut left = Left::default();
-    let mut done = 0;
-    let total = changes.counts.total();
-    loop {
-        let mut batch = Vec::new();
-        let mut bytes = 0;
-        while batch.len() < BATCH_KEYS_MAX
-            && bytes < BATCH_BYTES
-            && let Some(change) = changes.take_next()?
-        {
-            bytes += change.encoded_len();
-            batch.push(change);
+    let mut writer = Writer {
+        ctx,
+        report,
+        batch: Vec::new(),
+        batch_bytes: 0,
+        left: Left::default(),
+        total: changes.counts.total(),
+    };
+    for step in order(&changes.objects) {
+        match step {
+            Step::Objects(objects) => {
+                let mut read =
+                    |object: &usize| changes.object_file.read_at(changes.positions[*object]);
+                for part in objects.chunks(BATCH_KEYS_MAX) {
+                    let together = part.iter().map(&mut read).collect::<Outcome<_>>()?;
+                    writer.add_together(together).await?;
+                }
+            }
+            Step::OtherKeys => {
+                while let Some(change) = changes.other_file.read_next()? {
+                    writer.add(change).await?;
+                }
+            }
+            Step::Pause => {
+                writer.flush().await?;
+                tokio::time::sleep(CONTROLLER_PAUSE).await;
+            }
         }
-        if batch.is_empty() {
-            show_progress("");
-            return Ok(left);
-        }
-        write_batch(ctx, &batch, &mut left, report).await?;
-        done += batch.len();
-        show_progress(&format!("writing: {done} of {total} keys"));
     }
+    writer.flush().await?;
+    show_progress("");
+    Ok(writer.left)
 }
 
-/// Writes a batch in one transaction. If that is refused, it is halved repeatedly, so that all keys are written except
-/// those that cause the refusal. These are counted in `left` and listed in `report`.
-async fn write_batch(
-    ctx: &Connected,
-    batch: &[Change],
-    left: &mut Left,
-    report: &mut Report,
-) -> Outcome {
-    let mut parts = vec![batch];
-    while let Some(part) = parts.pop() {
-        let request = TxnRequest {
-            compare: part.iter().map(guard).collect(),
-            success: part.iter().map(operation).collect(),
-            failure: Vec::new(),
-        };
-        let Some(refusal) = send_txn(ctx, &request, part).await? else {
-            report.written += part.len() as u64;
-            continue;
-        };
-        let [change] = part else {
-            let (first, second) = part.split_at(part.len() / 2);
-            parts.extend([second, first]);
-            continue;
-        };
-        match refusal {
-            // The key would have been deleted with its lease, so this is not a failure of the command.
-            Refusal::LeaseEnded => {}
-            Refusal::ChangedMeanwhile => left.changed_meanwhile += 1,
-            _ => left.refused += 1,
+impl Writer<'_> {
+    /// Adds changes, and begins a new batch for them unless they fit into this one.
+    async fn add_together(&mut self, changes: Vec<Change>) -> Outcome {
+        let bytes: usize = changes.iter().map(Change::encoded_len).sum();
+        let has_room = self.batch.len() + changes.len() <= BATCH_KEYS_MAX
+            && self.batch_bytes + bytes <= BATCH_BYTES;
+        if !has_room {
+            self.flush().await?;
         }
-        let lease = change.old.as_ref().map_or(0, |old| old.lease);
-        report.list_left(&change.key, refusal.explain(request.encoded_len(), lease));
+        for change in changes {
+            self.add(change).await?;
+        }
+        Ok(())
     }
-    Ok(())
+
+    async fn add(&mut self, change: Change) -> Outcome {
+        self.batch_bytes += change.encoded_len();
+        self.batch.push(change);
+        if self.batch.len() >= BATCH_KEYS_MAX || self.batch_bytes >= BATCH_BYTES {
+            self.flush().await?;
+        }
+        Ok(())
+    }
+
+    /// Writes the batch. One transaction cannot delete and create a key, so the keys that it replaces are deleted before.
+    async fn flush(&mut self) -> Outcome {
+        let mut batch = std::mem::take(&mut self.batch);
+        self.batch_bytes = 0;
+        let replacements = batch.iter().filter(|change| change.is_replacement);
+        let deletions = Vec::from_iter(replacements.map(|change| Change {
+            key: change.key.clone(),
+            seen_revision: change.seen_revision,
+            ..Change::default()
+        }));
+        let undeleted = self.write(&deletions, false).await?;
+        batch.retain(|change| !undeleted.contains(&change.key));
+        for change in batch.iter_mut().filter(|change| change.is_replacement) {
+            change.seen_revision = 0;
+        }
+        let written = self.write(&batch, true).await;
+        if written.is_err() {
+            for change in batch.iter().filter(|change| change.is_replacement) {
+                let reason = "it may be deleted and not created again; roll it back without --until-revision";
+                self.report.list_left(&change.key, reason.to_owned());
+            }
+        }
+        show_progress(&format!(
+            "writing: {} of {} keys",
+            self.report.written, self.total
+        ));
+        written.map(drop)
+    }
+
+    /// Writes changes in one transaction. If that is refused, it is halved repeatedly, so that all keys are written except those that
+    /// cause the refusal. Reports and returns these. The others count as written if this write `is_final` for them.
+    async fn write(&mut self, changes: &[Change], is_final: bool) -> Outcome<Vec<Bytes>> {
+        let mut refused = Vec::new();
+        let mut parts = Vec::from_iter([changes].into_iter().filter(|all| !all.is_empty()));
+        while let Some(part) = parts.pop() {
+            let request = TxnRequest {
+                compare: part.iter().map(guard).collect(),
+                success: part.iter().map(operation).collect(),
+                failure: Vec::new(),
+            };
+            let Some(refusal) = send_txn(self.ctx, &request, part).await? else {
+                self.report.written += if is_final { part.len() as u64 } else { 0 };
+                continue;
+            };
+            let [change] = part else {
+                let (first, second) = part.split_at(part.len() / 2);
+                parts.extend([second, first]);
+                continue;
+            };
+            match refusal {
+                // The key would have been deleted with its lease, so this is not a failure of the command.
+                Refusal::LeaseEnded => {}
+                Refusal::ChangedMeanwhile => self.left.changed_meanwhile += 1,
+                _ => self.left.refused += 1,
+            }
+            let lease = change.old.as_ref().map_or(0, |old| old.lease);
+            let mut reason = refusal.explain(request.encoded_len(), lease);
+            if change.is_replacement {
+                reason += "; the key that had taken its name is deleted";
+            }
+            self.report.list_left(&change.key, reason);
+            refused.push(change.key.clone());
+        }
+        Ok(refused)
+    }
 }
 
 /// Sends the transaction that writes `changes`. Returns the reason if it is refused because of its keys, and `None` if

@@ -13,7 +13,7 @@ use quorate_frontend::{Call, Code, InsightMethod, Message, Status, UnaryResponse
 use quorate_insight::query::prefix_request;
 use quorate_insight::service::{
     ACTIVITY_TOPIC, ActivityRequest, Backups, Binary, HistoryRequest, HistoryResponse,
-    MemberActivity, RecordsRequest, SpaceRequest, Version,
+    MemberActivity, RecordsRequest, RevisionTimes, SpaceRequest, Version,
 };
 use quorate_insight::space::{Node, ROOT_BYTES_MAX, Sizes, Space, TreeBuilder};
 use quorate_insight::status_error::StatusError;
@@ -215,7 +215,11 @@ async fn history(
     let view = context.handles.view.clone();
     // The job owns the permit, so the memory stays reserved even if the caller is dropped.
     let list = move || {
-        let history = versions(&reader, &marks_of(&view), &read.key, &request)?;
+        let times = RevisionTimes::new(&marks_of(&view));
+        let mut history = versions(&reader, &times, &read.key, &request)?;
+        if request.wants_times {
+            history.times = times;
+        }
         Ok((history, permit))
     };
     let (mut history, permit) = context.pool(call).step(list).await?;
@@ -240,10 +244,10 @@ async fn history(
 }
 
 /// Lists the versions of `key`, newest first, up to [`VERSIONS_BYTES_MAX`] of values. If the request `is_brief`, further
-/// versions follow without their values. `marks` has the times at which revisions were applied, to date the versions.
+/// versions follow without their values.
 fn versions(
     reader: &Reader,
-    marks: &[DatedMark],
+    times: &RevisionTimes,
     key: &Bytes,
     request: &HistoryRequest,
 ) -> Result<HistoryResponse, Error> {
@@ -266,7 +270,7 @@ fn versions(
             reader.changes_of_key(key.clone(), up_to, count_max, VERSIONS_BYTES_MAX)?;
         let described = changes
             .into_iter()
-            .map(|(revision, record)| version(marks, revision, record, omits_values));
+            .map(|(revision, record)| version(times, revision, record, omits_values));
         history.versions.extend(described);
         history.has_more = has_more;
         if !has_more || !request.is_brief || history.versions.len() == limit {
@@ -275,10 +279,9 @@ fn versions(
     }
 }
 
-/// Describes the change of a key at `revision`. `record` is its encoded key-value, or `None` for a deletion. `marks`
-/// has the times at which this member applied revisions, in ascending order.
+/// Describes the change of a key at `revision`. `record` is its encoded key-value, or `None` for a deletion.
 fn version(
-    marks: &[DatedMark],
+    times: &RevisionTimes,
     revision: i64,
     record: Option<Bytes>,
     omits_value: bool,
@@ -286,17 +289,10 @@ fn version(
     let kv = record
         .and_then(|record| KeyValue::decode(record).ok())
         .unwrap_or_default();
-    // The first mark at or after the revision gives its time. A mark is late if the member applied those revisions well
-    // after the cluster did; the time of the change is then unknown.
-    let mark_index = marks.partition_point(|dated| dated.mark.revision < revision);
-    let unix_ms = match marks.get(mark_index).or(marks.last()) {
-        Some(dated) if dated.late_since_ms.is_none() => Some(dated.mark.time_ms),
-        _ => None,
-    };
     let is_deletion = kv.version <= 0;
     Version {
         revision,
-        unix_ms,
+        unix_ms: times.of(revision),
         version: kv.version,
         lease: kv.lease,
         value: Binary(if omits_value {

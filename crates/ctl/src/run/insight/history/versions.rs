@@ -1,73 +1,188 @@
-//! The command `history`.
+//! Shows the versions of one key, each compared with the one before.
 
+use std::collections::VecDeque;
 use std::fmt::Write as _;
 
 use quorate_console::{Limits, Shown, ValueChange, describe};
+use quorate_insight::deletions::Change;
 use quorate_insight::query;
-use quorate_insight::service::{HistoryRequest, HistoryResponse};
+use quorate_insight::selection::Selection;
+use quorate_insight::service::{Binary, HistoryRequest, HistoryResponse, Version};
 use quorate_insight::text::escape;
+use quorate_insight::undo::undo_last_change;
+use quorate_proto::mvccpb::KeyValue;
 use serde_json::json;
 
-use super::{Remote, STALE, from_printed, limit, print_either};
+use super::{Span, author_line};
 use crate::failure::{Failure, Outcome};
-use crate::run::Invocation;
 use crate::run::backup::moment;
+use crate::run::backup::opened::Location;
+use crate::run::destination::Destination;
+use crate::run::insight::{Remote, STALE, extras, from_printed, limit, print_either};
+use crate::run::invocation::Connected;
+use crate::run::past::{Past, Visitor};
+use crate::run::selection::registry;
 
-/// Runs `history`: prints the newest versions of a key, each compared with the one before. Fails after printing if the
-/// member has no leader, since the result may be stale.
-pub(in crate::run) async fn history(invocation: Invocation) -> Outcome {
-    if invocation.args.len() != 1 {
-        return Err(Failure::bad_args("history requires one key"));
-    }
-    let ctx = invocation.connect().await?;
-    // One more version than `--limit` is read, which shows whether there are older ones.
-    let wanted = limit(&ctx)?.saturating_add(1);
-    let cluster = Remote::new(&ctx);
+/// The newest versions of a key. There is one more than `--limit` if older ones exist.
+pub(super) struct Versions {
+    key: Vec<u8>,
+    history: HistoryResponse,
+}
+
+/// Keeps the last versions of a key up to the end of a span, the newest first.
+struct Collector {
+    span: Span,
+    wanted: usize,
+    versions: VecDeque<Version>,
+}
+
+/// Reads the versions of a key that the cluster has.
+pub(super) async fn read(ctx: &Connected, argument: &[u8]) -> Outcome<Versions> {
+    let wanted = limit(ctx)?.saturating_add(1);
+    let cluster = Remote::new(ctx);
     // Reads up to `limit` versions below revision `before`, newest first. 0 starts at the newest version.
     let read = async |key: &[u8], before, limit| {
         let request = HistoryRequest {
             key: escape(key),
             before,
             limit,
-            is_brief: false,
+            ..HistoryRequest::default()
         };
         query::history(&cluster, &request).await
     };
-    let mut key = &ctx.args[0];
-    let pasted = from_printed(&ctx.args[0]);
-    let mut history = read(key, 0, wanted).await?;
+    let mut key = argument.to_vec();
+    let pasted = from_printed(argument);
+    let mut history = read(&key, 0, wanted).await?;
     // A key without versions may have been pasted from escaped output.
-    if history.versions.is_empty() && pasted != *key {
-        key = &pasted;
-        history = read(key, 0, wanted).await?;
+    if history.versions.is_empty() && pasted != key {
+        key = pasted;
+        history = read(&key, 0, wanted).await?;
     }
     // A response may hold fewer versions than requested, so the older ones are read in further pages.
     while history.has_more
         && history.versions.len() < wanted
         && let Some(oldest) = history.versions.last()
     {
-        let older = read(key, oldest.revision, wanted - history.versions.len()).await?;
+        let older = read(&key, oldest.revision, wanted - history.versions.len()).await?;
         history.has_more = older.has_more && !older.versions.is_empty();
         history.versions.extend(older.versions);
     }
     history.has_more = history.versions.len() == wanted;
-    let versions = describe(key, &history, super::extras(&ctx), &Limits::NONE);
-    let json = json!({
-        "key": escape(key),
-        "versions": versions,
-        "has_more": history.has_more,
-        "is_stale": history.is_stale,
-        "has_deletions": history.has_deletions,
-        "compact_revision": history.compact_revision,
-    });
-    print_either(&ctx, json, || {
-        let mut paragraphs = Vec::from_iter(versions.iter().map(version_text));
-        paragraphs.extend(footer(&history, &versions));
-        paragraphs.join("\n")
-    });
-    match history.is_stale {
-        true => Err(Failure::error(STALE)),
-        false => Ok(()),
+    Ok(Versions { key, history })
+}
+
+impl Versions {
+    pub(super) fn exist(&self) -> bool {
+        !self.history.versions.is_empty()
+    }
+
+    /// Prints the versions. Fails after that if the member has no leader, since the result may be stale.
+    pub(super) async fn show(
+        mut self,
+        ctx: &Connected,
+        span: Span,
+        location: Option<&Location>,
+    ) -> Outcome {
+        let has_span = ctx.flags.is_given("since") || ctx.flags.is_given("until");
+        let oldest = self.history.versions.last();
+        let is_complete = self.history.has_more || oldest.is_some_and(|oldest| oldest.version == 1);
+        let mut notes = Vec::new();
+        if !self.history.is_stale && (has_span || (location.is_some() && !is_complete)) {
+            notes.extend(self.complete(ctx, span, location).await?);
+        }
+        let Self { key, history } = &self;
+        let mut versions = describe(key, history, extras(ctx), &Limits::NONE);
+        versions.retain(|shown| !has_span || span.may_contain(shown.unix_ms));
+        let mut undo = undo_last_change(&registry(&ctx.flags), key, &history.versions);
+        if let Some(command) = undo.as_mut().filter(|_| !history.is_stale) {
+            *command += &Destination::find(ctx).await.flags;
+            notes.push(format!("To undo the last of these changes: {command}"));
+        }
+        let json = json!({
+            "key": escape(key),
+            "versions": versions,
+            "has_more": history.has_more,
+            "is_stale": history.is_stale,
+            "has_deletions": history.has_deletions,
+            "compact_revision": history.compact_revision,
+        });
+        print_either(ctx, json, || {
+            let mut paragraphs = Vec::from_iter(versions.iter().map(version_text));
+            paragraphs.extend(footer(history, &versions, &notes));
+            paragraphs.join("\n")
+        });
+        match history.is_stale {
+            true => Err(Failure::error(STALE)),
+            false => Ok(()),
+        }
+    }
+
+    /// Adds the versions in a span, from the archive too, and drops those after it. Returns a note on how far back it has seen.
+    async fn complete(
+        &mut self,
+        ctx: &Connected,
+        span: Span,
+        location: Option<&Location>,
+    ) -> Outcome<Option<String>> {
+        let wanted = limit(ctx)?.saturating_add(1);
+        let collector = Collector {
+            span,
+            wanted,
+            versions: VecDeque::new(),
+        };
+        let selection = Selection::Key(self.key.clone());
+        let past = Past::open(ctx, &selection).await?;
+        let (collector, reach) = past.read(location, span.since_ms, collector).await?;
+        let history = &mut self.history;
+        let is_later = |version: &Version| version.unix_ms.is_some_and(|ms| ms > span.until_ms);
+        let versions = &mut history.versions;
+        versions.retain(|version| !is_later(version));
+        for read in collector.versions {
+            match versions
+                .iter_mut()
+                .find(|known| known.revision == read.revision)
+            {
+                Some(known) => known.unix_ms = known.unix_ms.or(read.unix_ms),
+                None => versions.push(read),
+            }
+        }
+        versions.sort_by_key(|version| std::cmp::Reverse(version.revision));
+        versions.truncate(wanted);
+        history.has_more = versions.len() == wanted;
+        history.has_deletions = true;
+        history.compact_revision = 0;
+        let from_ms = reach
+            .archive_from_ms
+            .filter(|_| reach.has_earlier && !history.has_more);
+        let unread = from_ms.map(|ms| {
+            format!(
+                "The archive was read from {} on; see --since.",
+                moment::format(ms)
+            )
+        });
+        Ok(past.describe_missing(reach).await.or(unread))
+    }
+}
+
+impl Visitor for Collector {
+    fn visit(&mut self, change: Change) {
+        if change.unix_ms.is_some_and(|ms| ms > self.span.until_ms) {
+            return;
+        }
+        let version_of = |kv: KeyValue, unix_ms| Version {
+            revision: kv.mod_revision,
+            unix_ms,
+            version: kv.version,
+            lease: kv.lease,
+            value: Binary(kv.value.into()),
+            ..Version::default()
+        };
+        if let Some(previous) = change.previous.filter(|_| self.versions.is_empty()) {
+            self.versions.push_front(version_of(previous, None));
+        }
+        self.versions
+            .push_front(version_of(change.kv, change.unix_ms));
+        self.versions.truncate(self.wanted);
     }
 }
 
@@ -88,14 +203,7 @@ fn version_text(shown: &Shown) -> String {
         let _ = write!(text, ", with lease {lease}");
     }
     text.push('\n');
-    if let Some(author) = &shown.author {
-        let who = match (&*author.user, &*author.address) {
-            (_, "") => "the server".to_owned(),
-            ("", address) => format!("a client at {address}"),
-            (user, address) => format!("{user} at {address}"),
-        };
-        let _ = writeln!(text, "by {who}, using {}", author.method);
-    }
+    text.extend(shown.author.as_ref().map(author_line));
     if let Some(manager) = shown.value.as_ref().and_then(|v| v.manager.as_ref()) {
         let _ = writeln!(text, "last managed by {manager}");
     }
@@ -115,7 +223,7 @@ fn version_text(shown: &Shown) -> String {
 }
 
 /// Returns the notes on what the listed versions leave out, or `None` if there are none.
-fn footer(history: &HistoryResponse, versions: &[Shown]) -> Option<String> {
+fn footer(history: &HistoryResponse, versions: &[Shown], notes: &[String]) -> Option<String> {
     let mut text = String::new();
     if versions.is_empty() {
         text += "No versions found for this key.\n";
@@ -134,5 +242,6 @@ fn footer(history: &HistoryResponse, versions: &[Shown]) -> Option<String> {
     if values.any(|value| value.has_hidden_data) {
         text += "Use --show-secrets to show the Secret's data.\n";
     }
+    text.extend(notes.iter().map(|note| format!("{note}\n")));
     (!text.is_empty()).then_some(text)
 }

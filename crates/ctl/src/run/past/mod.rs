@@ -1,0 +1,171 @@
+//! Reads the changes of some keys in their order: from the archive as far as the cluster has compacted them, and then from the cluster.
+
+mod archived;
+mod watched;
+
+use quorate_client::RetryPolicy;
+use quorate_insight::deletions::Change;
+use quorate_insight::query;
+use quorate_insight::selection::Selection;
+use quorate_insight::service::{BackupsRequest, HistoryRequest, RevisionTimes};
+use quorate_insight::text::escape;
+use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
+
+use self::archived::Wanted;
+use super::backup::moment;
+use super::backup::opened::Location;
+use super::insight::Remote;
+use super::invocation::Connected;
+use crate::failure::Outcome;
+use crate::terminal::{escape_line, show_progress};
+
+/// Revision of the first write of a cluster.
+const FIRST_WRITE: i64 = 2;
+
+/// Takes in changes. It moves to another thread while the archive is read.
+pub(super) trait Visitor: Send + 'static {
+    fn visit(&mut self, change: Change);
+}
+
+/// The past of some keys of a cluster.
+pub(super) struct Past<'a> {
+    ctx: &'a Connected,
+    selection: &'a Selection,
+    now: ResponseHeader,
+    times: RevisionTimes,
+}
+
+/// The part of the past that was read.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Reach {
+    /// First and last of the wanted revisions that nothing had. If there were several such ranges, it covers all.
+    pub(super) missing: Option<(i64, i64)>,
+    /// Time from which on the archive was read, in milliseconds since 1970.
+    pub(super) archive_from_ms: Option<u64>,
+    /// True if the archive has earlier changes than those that were read.
+    pub(super) has_earlier: bool,
+}
+
+/// Returns a current response header, from a linearizable read of the keys. So it fails if the user may not read them.
+pub(super) async fn header(ctx: &Connected, selection: &Selection) -> Outcome<ResponseHeader> {
+    let (key, range_end) = selection.range();
+    let request = RangeRequest {
+        key,
+        range_end,
+        limit: 1,
+        keys_only: true,
+        ..RangeRequest::default()
+    };
+    let call = ctx.call("KV/Range", request, ctx.deadline(), RetryPolicy::Repeatable);
+    let response: RangeResponse = call.await?;
+    Ok(response.header.unwrap_or_default())
+}
+
+impl<'a> Past<'a> {
+    /// Asks the cluster for its revision, and for the times of the earlier ones.
+    pub(super) async fn open(ctx: &'a Connected, selection: &'a Selection) -> Outcome<Self> {
+        let now = header(ctx, selection).await?;
+        let request = HistoryRequest {
+            key: escape(&selection.range().0),
+            wants_times: true,
+            ..HistoryRequest::default()
+        };
+        let history = query::ask(&Remote::new(ctx), &request).await?;
+        Ok(Self {
+            ctx,
+            selection,
+            now,
+            times: history.map(|history| history.times).unwrap_or_default(),
+        })
+    }
+
+    /// Shows `visitor` the changes from `since_ms` on, and maybe earlier ones.
+    pub(super) async fn read<V: Visitor>(
+        &self,
+        location: Option<&Location>,
+        since_ms: u64,
+        visitor: V,
+    ) -> Outcome<(V, Reach)> {
+        let next = FIRST_WRITE.max(self.times.last_before(since_ms) + 1);
+        self.read_from(next, location, since_ms, visitor).await
+    }
+
+    /// Works like [`Self::read`], but begins in the archive if anything is compacted.
+    pub(super) async fn read_archive<V: Visitor>(
+        &self,
+        location: Option<&Location>,
+        since_ms: u64,
+        visitor: V,
+    ) -> Outcome<(V, Reach)> {
+        self.read_from(FIRST_WRITE, location, since_ms, visitor)
+            .await
+    }
+
+    async fn read_from<V: Visitor>(
+        &self,
+        mut next: i64,
+        location: Option<&Location>,
+        since_ms: u64,
+        mut visitor: V,
+    ) -> Outcome<(V, Reach)> {
+        let mut reach = Reach::default();
+        while let Some(compacted) = watched::read(self, &mut next, &mut visitor).await? {
+            if let Some(location) = location {
+                let wanted = Wanted {
+                    selection: self.selection.clone(),
+                    now: self.now,
+                    from_revision: next,
+                    since_ms,
+                };
+                let found;
+                (visitor, found) = archived::read(location.clone(), wanted, visitor).await?;
+                if reach.archive_from_ms.is_none() {
+                    reach.archive_from_ms = Some(found.base.time_ms);
+                    reach.has_earlier = found.has_earlier;
+                }
+                if found.base.time_ms > since_ms {
+                    reach.miss(next, found.base.revision);
+                }
+                next = next.max(found.last_revision + 1);
+            }
+            reach.miss(next, compacted - 1);
+            next = next.max(compacted);
+        }
+        show_progress("");
+        Ok((visitor, reach))
+    }
+
+    /// Returns the sentences that say what could not be read, if there is anything.
+    pub(super) async fn describe_missing(&self, reach: Reach) -> Option<String> {
+        let (first, last) = reach.missing?;
+        let Some(from_ms) = reach.archive_from_ms else {
+            let url = match archive_url(self.ctx).await {
+                Some(url) => format!(" The member writes it to {}.", escape_line(&url)),
+                None => String::new(),
+            };
+            return Some(format!(
+                "History before revision {} is compacted. To read the continuous backup, specify it with --url.{url}",
+                last + 1
+            ));
+        };
+        Some(format!(
+            "Some of the revisions {first} to {last} are compacted, and not in the archive. The archive was read from {} on.",
+            moment::format(from_ms)
+        ))
+    }
+}
+
+impl Reach {
+    fn miss(&mut self, first: i64, last: i64) {
+        if first <= last {
+            let earliest = self.missing.map_or(first, |(earliest, _)| earliest);
+            self.missing = Some((earliest, last));
+        }
+    }
+}
+
+/// Returns the `--backup-url` of the member, if it has one and tells this user.
+pub(super) async fn archive_url(ctx: &Connected) -> Option<String> {
+    let backups = query::ask(&Remote::new(ctx), &BackupsRequest {}).await;
+    Some(backups.ok()???.url)
+}

@@ -1,0 +1,43 @@
+//! The arguments with which `history` and `rollback` select keys.
+
+use quorate_go_std::pflag::Flags;
+use quorate_insight::pattern::Pattern;
+use quorate_insight::selection::Selection;
+use quorate_kubernetes::{Container, Registry};
+
+use crate::failure::{Failure, Outcome};
+
+/// Returns the keys of the API server that `--etcd-prefix` names.
+pub(super) fn registry(flags: &Flags) -> Registry {
+    Registry::new(&flags.string("etcd-prefix"))
+}
+
+/// Returns the selection of `--namespace` or `--crd`, if one is given. It must be the only selection.
+pub(super) fn container(flags: &Flags, has_other: bool) -> Outcome<Option<Selection>> {
+    let container = match (flags.is_given("namespace"), flags.is_given("crd")) {
+        (false, false) => return Ok(None),
+        (true, false) if !has_other => Container::Namespace(flags.string("namespace")),
+        (false, true) if !has_other => Container::Definition(flags.string("crd")),
+        _ => {
+            return Err(Failure::bad_args(
+                "specify only one of a key, --namespace and --crd",
+            ));
+        }
+    };
+    let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-.".contains(c);
+    let name = container.name();
+    if name.is_empty() || !name.chars().all(is_allowed) {
+        let flag = container.kind();
+        return Err(Failure::bad_args(format!(
+            "--{flag} needs one name as kubectl shows it, not {name:?}"
+        )));
+    }
+    Ok(Some(Selection::Container(registry(flags), container)))
+}
+
+/// Reads an argument as a pattern, if it has a `*`. Callers prefer keys that really have this character.
+pub(super) fn pattern(argument: &[u8]) -> Option<Selection> {
+    let text = str::from_utf8(argument).ok()?;
+    let is_pattern = text.contains('*');
+    is_pattern.then(|| Selection::Pattern(Pattern::parse(text)))
+}

@@ -1,0 +1,332 @@
+//! Joins the deletions of keys into the acts that people remember, such as the deletion of a namespace.
+//!
+//! Deletions belong together if they are in one revision, or if they are in one *area* and follow each other closely. An area is a
+//! namespace of Kubernetes, a resource outside the namespaces, or else the first segment of the keys.
+//!
+//! The deletion of a namespace or a definition has an exact beginning and end: it is marked as terminating, and its key is deleted.
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_kubernetes::{Container, Identity, Registry};
+use quorate_proto::mvccpb::KeyValue;
+
+use crate::selection::Selection;
+use crate::text::{escape_start, is_separator};
+
+/// Longest pause within a deletion. A pod has 30 s to end.
+pub const PAUSE_MS_MAX: u64 = 60_000;
+/// Longest deletion of an area. Steady deletions are divided by it.
+const LENGTH_MS_MAX: u64 = 600_000;
+/// Number of revisions that stands for a pause where times are unknown.
+const PAUSE_REVISIONS_MAX: i64 = 1_000;
+/// Most deletions that are followed at once, and most prefixes that one lists.
+const OPEN_MAX: usize = 1_024;
+const PREFIXES_MAX: usize = 32;
+/// Most bytes that are kept of a prefix.
+const PREFIX_BYTES_MAX: usize = 256;
+
+/// A put or a deletion of a key.
+#[derive(Clone, Debug, Default)]
+pub struct Change {
+    /// The key with its new value. After a deletion, its version is 0, and it has only the key and the revision.
+    pub kv: KeyValue,
+    /// The version before it, if there is one that is not compacted.
+    pub previous: Option<KeyValue>,
+    /// Its approximate time in milliseconds since 1970, if that is known.
+    pub unix_ms: Option<u64>,
+}
+
+/// Deletions that belong together.
+#[derive(Clone, Debug)]
+pub struct Deletion {
+    /// Its first revision.
+    pub first_revision: i64,
+    /// Its last revision.
+    pub last_revision: i64,
+    /// Time of its first revision in milliseconds since 1970, if that is known.
+    pub unix_ms: Option<u64>,
+    /// Time of its last revision.
+    pub last_unix_ms: Option<u64>,
+    /// The key of its first change.
+    pub first_key: Vec<u8>,
+    /// Number of its deleted keys.
+    pub keys: u64,
+    /// Those numbers by prefix. If there are many prefixes, some are missing.
+    pub keys_by_prefix: BTreeMap<Vec<u8>, u64>,
+    /// The namespace or the definition that was deleted, if it was one.
+    pub container: Option<Container>,
+    /// False while that is still terminating.
+    pub is_finished: bool,
+    /// Number of the deleted keys that are not objects with an owner.
+    unowned_keys: u64,
+    /// Length of the beginning of `first_key` that all its keys have.
+    common_len: usize,
+    /// The namespace that has all its keys, if there is one.
+    namespace: Option<Container>,
+    has_one_key: bool,
+}
+
+/// The deletions that may still grow.
+#[derive(Debug, Default)]
+pub struct Deletions {
+    registry: Registry,
+    open: BTreeMap<Area, Deletion>,
+    /// Revision and area of the last change.
+    last: Option<(i64, Area)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Area {
+    Container(Container),
+    Prefix(Vec<u8>),
+}
+
+impl Change {
+    /// Decodes the stored records of a change, and of the version before it.
+    #[must_use]
+    pub fn of_records(revision: i64, record: Bytes, previous: Option<Bytes>, unix_ms: u64) -> Self {
+        let decode = |record: Bytes| KeyValue::decode(record).unwrap_or_default();
+        Self {
+            kv: KeyValue {
+                mod_revision: revision,
+                ..decode(record)
+            },
+            previous: previous.map(decode),
+            unix_ms: Some(unix_ms),
+        }
+    }
+
+    /// Returns true if it has deleted its key.
+    #[must_use]
+    pub fn is_deletion(&self) -> bool {
+        self.kv.version == 0
+    }
+
+    /// Returns true if its key has a lease, had one, or is an event of Kubernetes. Such keys come and go all the time.
+    #[must_use]
+    pub fn is_routine(&self, registry: &Registry) -> bool {
+        let had_lease = self.previous.as_ref().is_some_and(|kv| kv.lease != 0);
+        let object = registry.parse(&self.kv.key);
+        self.kv.lease != 0 || had_lease || object.is_some_and(|object| object.is_event())
+    }
+
+    /// Returns true if it has deleted a key, or has left an object of Kubernetes terminating.
+    #[must_use]
+    pub fn is_part_of_deletion(&self) -> bool {
+        self.is_deletion() || quorate_kubernetes::is_terminating(&self.kv.value)
+    }
+
+    /// Returns true if the version before it is known, and is the last one before a deletion began.
+    #[must_use]
+    pub fn begins_deletion(&self) -> bool {
+        let was_intact = |kv: &KeyValue| !quorate_kubernetes::is_terminating(&kv.value);
+        self.is_part_of_deletion() && self.previous.as_ref().is_some_and(was_intact)
+    }
+}
+
+impl Deletions {
+    /// Begins without deletions. The keys of `registry` are those of Kubernetes.
+    #[must_use]
+    pub fn new(registry: Registry) -> Self {
+        Self {
+            registry,
+            ..Self::default()
+        }
+    }
+
+    /// Takes in the next change, in the order of their revisions. Returns the deletions that this has ended.
+    pub fn add(&mut self, change: &Change) -> Vec<Deletion> {
+        if change.is_routine(&self.registry) || !change.is_part_of_deletion() {
+            return Vec::new();
+        }
+        let object = self.registry.parse(&change.kv.key);
+        let container = object.and_then(|object| object.as_container());
+        let area = self.area_of(change);
+        let mut ended = Vec::new();
+        if let Some(open) = self.open.get(&area) {
+            let is_another = container.is_some() && change.begins_deletion();
+            let is_same_revision = open.last_revision == change.kv.mod_revision;
+            if !is_same_revision && (is_another || open.has_ended_at(change)) {
+                ended.extend(self.open.remove(&area));
+            }
+        } else if self.open.len() >= OPEN_MAX {
+            let oldest = self.open.iter().min_by_key(|(_, open)| open.last_revision);
+            let oldest = oldest.map(|(area, _)| area.clone());
+            ended.extend(oldest.and_then(|area| self.open.remove(&area)));
+        }
+        let namespace = object.and_then(|object| object.namespace());
+        let open = self.open.entry(area.clone());
+        let deletion = open.or_insert_with(|| Deletion::new(change, namespace.clone()));
+        let is_own_container = container.clone().map(Area::Container).as_ref() == Some(&area);
+        let began_in_this_revision = deletion.first_revision == change.kv.mod_revision;
+        // A range deletion may have a container among its keys, and Kubernetes has no part in that.
+        if is_own_container && !(change.is_deletion() && began_in_this_revision) {
+            deletion.container = container;
+            deletion.is_finished = change.is_deletion();
+        }
+        deletion.add(change, namespace.as_ref());
+        self.last = Some((change.kv.mod_revision, area));
+        ended
+    }
+
+    /// Returns the deletions that may still grow.
+    pub fn open(&self) -> impl Iterator<Item = &Deletion> {
+        self.open.values()
+    }
+
+    /// Removes and returns the deletions for which `has_ended` is true.
+    pub fn take_if(&mut self, has_ended: impl Fn(&Deletion) -> bool) -> Vec<Deletion> {
+        let ended = self.open.extract_if(.., |_, open| has_ended(open));
+        ended.map(|(_, deletion)| deletion).collect()
+    }
+
+    fn area_of(&self, change: &Change) -> Area {
+        let key = &change.kv.key[..];
+        if let Some((revision, area)) = &self.last
+            && *revision == change.kv.mod_revision
+        {
+            return area.clone();
+        }
+        let Some(object) = self.registry.parse(key) else {
+            let end = key.iter().skip(1).position(|byte| is_separator(*byte));
+            let len = end.map_or(0, |end| end + 2).min(PREFIX_BYTES_MAX);
+            return Area::Prefix(key[..len].to_vec());
+        };
+        let is_terminating = |area: &Area| self.open.get(area).is_some_and(|d| !d.is_finished);
+        let definition = object.definition().map(Area::Container);
+        let container = object.as_container().or(object.namespace());
+        definition
+            .filter(is_terminating)
+            .or(container.map(Area::Container))
+            .unwrap_or_else(|| Area::Prefix(self.registry.prefix_of(object.resource).into()))
+    }
+}
+
+impl Deletion {
+    fn new(change: &Change, namespace: Option<Container>) -> Self {
+        Self {
+            first_revision: change.kv.mod_revision,
+            last_revision: change.kv.mod_revision,
+            unix_ms: change.unix_ms,
+            first_key: change.kv.key.to_vec(),
+            keys: 0,
+            keys_by_prefix: BTreeMap::new(),
+            container: None,
+            is_finished: true,
+            unowned_keys: 0,
+            last_unix_ms: change.unix_ms,
+            common_len: change.kv.key.len(),
+            namespace,
+            has_one_key: true,
+        }
+    }
+
+    fn add(&mut self, change: &Change, namespace: Option<&Container>) {
+        let key = &change.kv.key[..];
+        self.last_revision = change.kv.mod_revision;
+        self.last_unix_ms = change.unix_ms;
+        self.has_one_key &= key == self.first_key;
+        let common = self.first_key[..self.common_len].iter().zip(key);
+        self.common_len = common.take_while(|(a, b)| a == b).count();
+        self.namespace.take_if(|own| Some(&*own) != namespace);
+        if !change.is_deletion() {
+            return;
+        }
+        self.keys += 1;
+        let identity = change
+            .previous
+            .as_ref()
+            .and_then(|kv| Identity::of(&kv.value));
+        self.unowned_keys += u64::from(identity.is_none_or(|identity| identity.owners.is_empty()));
+        let prefix = parent_of(&key[..key.len().min(PREFIX_BYTES_MAX)]);
+        if self.keys_by_prefix.len() < PREFIXES_MAX || self.keys_by_prefix.contains_key(prefix) {
+            *self.keys_by_prefix.entry(prefix.to_vec()).or_default() += 1;
+        }
+    }
+
+    /// Returns true if a change of a later revision comes too late to belong to it.
+    fn has_ended_at(&self, change: &Change) -> bool {
+        if self.container.is_some() {
+            return self.is_finished;
+        }
+        let (Some(last_ms), Some(now_ms)) = (self.last_unix_ms, change.unix_ms) else {
+            return change.kv.mod_revision - self.last_revision > PAUSE_REVISIONS_MAX;
+        };
+        let length_ms = now_ms.saturating_sub(self.unix_ms.unwrap_or(now_ms));
+        now_ms.saturating_sub(last_ms) > PAUSE_MS_MAX || length_ms > LENGTH_MS_MAX
+    }
+
+    /// Says what it has done, as a phrase that follows its author.
+    #[must_use]
+    pub fn describe(&self) -> String {
+        let text = |bytes: &[u8]| escape_start(bytes, PREFIX_BYTES_MAX);
+        let verb = match self.is_finished && self.keys > 0 {
+            true => "deleted",
+            false => "began to delete",
+        };
+        let keys = self.keys;
+        match &self.container {
+            Some(container) => {
+                let name = text(container.name().as_bytes());
+                format!("{verb} the {} {name}, with {keys} keys", container.kind())
+            }
+            None if self.has_one_key => format!("{verb} {}", text(&self.first_key)),
+            None if keys == 0 => format!("{verb} several objects"),
+            None => format!("{verb} {keys} keys"),
+        }
+    }
+
+    /// Returns a value that is higher if a person is more likely to look for it. Controllers delete owned objects all the time.
+    #[must_use]
+    pub fn weight(&self) -> (bool, u64, i64) {
+        (
+            self.container.is_some(),
+            self.unowned_keys,
+            self.first_revision,
+        )
+    }
+
+    /// Returns the smallest selection that has its keys. `within` is the selection whose changes were added.
+    #[must_use]
+    pub fn selection(&self, registry: &Registry, within: &Selection) -> Selection {
+        let container =
+            |container: &Container| Selection::Container(registry.clone(), container.clone());
+        let common = parent_of(&self.first_key[..self.common_len.min(PREFIX_BYTES_MAX)]);
+        match (&self.container, &self.namespace, within) {
+            (Some(deleted), ..) => container(deleted),
+            _ if self.has_one_key => Selection::Key(self.first_key.clone()),
+            (.., Selection::Pattern(pattern)) if !pattern.is_plain() => within.clone(),
+            (.., Selection::Container(..)) => within.clone(),
+            (_, Some(namespace), _) if self.keys_by_prefix.len() > 1 => container(namespace),
+            (.., Selection::Prefix(prefix)) if prefix.len() > common.len() => within.clone(),
+            (.., Selection::Pattern(pattern)) if pattern.head().len() > common.len() => {
+                within.clone()
+            }
+            _ => Selection::Prefix(common.to_vec()),
+        }
+    }
+
+    /// Returns the command that undoes it, without the flags that lead to the cluster.
+    #[must_use]
+    pub fn undo_command(&self, registry: &Registry, within: &Selection) -> String {
+        let keys = self.selection(registry, within).arguments();
+        let before = self.first_revision - 1;
+        let last = self.last_revision;
+        match self.is_finished {
+            true => format!(
+                "quoratectl undo {keys} --only-deleted --to-revision {before} --until-revision {last}"
+            ),
+            false => format!("quoratectl undo {keys}"),
+        }
+    }
+}
+
+/// Returns a key up to its last separator.
+fn parent_of(key: &[u8]) -> &[u8] {
+    let last = key.iter().rposition(|byte| is_separator(*byte));
+    &key[..last.map_or(0, |last| last + 1)]
+}
+
+#[cfg(test)]
+mod tests;

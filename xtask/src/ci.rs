@@ -40,7 +40,8 @@ const TEST_VARIABLES: [(&str, &str); 2] = [
 const NICE_MAX: i32 = 19;
 
 /// Ignored tests that do not need etcd. Other commands run them.
-const TESTS_OF_OTHER_COMMANDS: [&str; 7] = [
+const TESTS_OF_OTHER_COMMANDS: [&str; 8] = [
+    crate::kubernetes::TESTS,
     optional::S3_TESTS,
     optional::BROWSER_TESTS,
     optional::REVERSE_PROXY_TESTS,

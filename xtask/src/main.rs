@@ -11,6 +11,7 @@ mod dependencies;
 mod evidence;
 mod features;
 mod fuzz;
+mod kubernetes;
 mod layers;
 mod libfuzzer;
 mod mutants;
@@ -128,6 +129,11 @@ const COMMANDS: &[Command] = &[
         name: "suites",
         usage: "suites DIR [--quorate PATH] [e2e|common|robustness]..   etcd's own compiled tests in DIR, against the list of expected failures",
         run: suites::run,
+    },
+    Command {
+        name: "kubernetes",
+        usage: "kubernetes DIR --etcd PATH   the manual's undo under the API server and the controller manager in DIR",
+        run: kubernetes::run,
     },
     Command {
         name: "upgrade",

@@ -1,0 +1,120 @@
+//! Tests of the keys that `history` and `rollback` select, with the commands that they print.
+
+use super::page::blocks;
+use super::site::{Site, free_url};
+use crate::assertions::assert_has;
+use crate::machine::share_machine;
+
+const ALL_KEYS: &str = "quoratectl get --prefix '' | paste -sd ' '";
+
+/// Runs the last command that an output has, and returns its output.
+pub(super) fn paste_last_command(site: &mut Site, output: &str) -> String {
+    let (_, command) = output.rsplit_once("quoratectl ").unwrap();
+    site.set("COMMAND", command.lines().next().unwrap());
+    site.sh(r#"eval "quoratectl $COMMAND --yes""#)
+}
+
+/// Waits until the archive has all writes, and compacts them.
+pub(super) fn compact(site: &mut Site) {
+    let put = r#"quoratectl put marker 1 -w fields | sed -n 's/"Revision" : //p'"#;
+    site.set_from("REVISION", put);
+    let is_archived = r#"quoratectl backup status --url $BACKUP_URL |
+        awk -v wanted=$REVISION '/newest entry/ && $4 + 0 >= wanted { print "archived" }'"#;
+    site.wait_for("archived", &is_archived.into());
+    site.sh("quoratectl compaction $REVISION");
+}
+
+#[test]
+fn deletions_in_many_revisions_are_found_in_the_archive_and_undone() {
+    let _turn = share_machine();
+    let mut site = Site::new(1, false);
+    site.serve_all(&"quorate $FLAGS --backup-url $BACKUP_URL".into());
+    compact(&mut site);
+    site.sh("for key in 1 2 3 4; do quoratectl put /a/$key old; done
+        lease=$(quoratectl lease grant 600 | cut -d ' ' -f 2)
+        quoratectl put /a/lock 1 --lease $lease
+        quoratectl del /a/1; quoratectl put /a/4 between; quoratectl lease revoke $lease; quoratectl del /a/2; quoratectl del /a/3
+        quoratectl put /a/3 later");
+    compact(&mut site);
+    let blind = site.sh("quoratectl history '/a/*'");
+    assert_has(
+        &blind,
+        &["No changes found", "is compacted", "writes it to file://"],
+    );
+
+    let output = site.sh("quoratectl history '/a/*' --url $BACKUP_URL");
+    assert_has(
+        &output,
+        &["deleted 3 keys", "3  /a/*", "changed /a/4", "not shown: 2"],
+    );
+    let earlier = site.sh("quoratectl history --prefix /a/ --url $BACKUP_URL --until 1h");
+    assert_has(&earlier, &["No changes found"]);
+    let versions = site.sh("quoratectl history /a/1 --url $BACKUP_URL");
+    assert_has(
+        &versions,
+        &[": deleted", ": created", "old", "--exact '/a/1'"],
+    );
+
+    paste_last_command(&mut site, &output);
+    assert_eq!(
+        site.sh(ALL_KEYS),
+        "/a/1 old /a/2 old /a/3 later /a/4 between marker 1\n"
+    );
+}
+
+#[test]
+fn key_and_pattern_select_nothing_else() {
+    let _turn = share_machine();
+    let site = Site::start(1);
+    site.sh("for key in /r/a/shop/1 /r/a/shop/10 /r/a/shop2/1 /r/b/shop/1 '/s/*1' /s/2; do quoratectl put \"$key\" v; done
+        quoratectl del --prefix /");
+    assert_eq!(site.sh("quoratectl ls"), "");
+    site.sh("quoratectl undo --exact /r/a/shop/1 --to-revision 8 --yes");
+    assert_eq!(site.sh(ALL_KEYS), "/r/a/shop/1 v\n");
+    site.sh("quoratectl undo '/r/*/shop/*' --to-revision 8 --yes; quoratectl undo '/s/*' --to-revision 8 --yes");
+    assert_eq!(
+        site.sh(ALL_KEYS),
+        "/r/a/shop/1 v /r/a/shop/10 v /r/b/shop/1 v /s/*1 v\n"
+    );
+    assert_eq!(
+        site.sh("quoratectl ls; quoratectl ls /r; quoratectl ls /s/"),
+        "/r/\n/s/\n/r/a/\n/r/b/\n/s/*1\n"
+    );
+    let nothing = site.sh("! quoratectl undo '/r/*/none/' --to-revision 8 --yes 2>&1");
+    assert_has(&nothing, &["no key matches /r/*/none/"]);
+}
+
+#[test]
+fn watchers_see_a_recreated_key_go_and_come() {
+    let _turn = share_machine();
+    let site = Site::start(1);
+    site.sh("quoratectl del $KEY; quoratectl put $KEY another");
+    let output = site.sh("quoratectl undo $KEY --to-revision 2 --yes");
+    assert_has(&output, &["replace /app/config", "Keys rolled back: 1"]);
+    let watch = "timeout 1 quoratectl watch $KEY --rev 5 | paste -sd ' '";
+    site.wait_for("DELETE /app/config  PUT /app/config first", &watch.into());
+}
+
+#[test]
+fn shadow_sends_the_operator_to_its_source() {
+    let _turn = share_machine();
+    let mut site = Site::start(1);
+    site.set("SHADOW", &free_url());
+    site.set("PEER_URL", &free_url());
+    site.set_from("SOURCE", "echo $ETCDCTL_ENDPOINTS");
+    let [start, ..] = blocks::<5>(include_str!("../../../../docs/start/shadow.md"));
+    let mut shadow = site.spawn("quorate", &start, "shadow.log");
+    shadow.wait_ready().unwrap();
+    site.sh("quoratectl del $KEY");
+    let history = "ETCDCTL_ENDPOINTS=$SHADOW quoratectl history '/app/*'".into();
+    site.wait_for("write to its source", &history);
+    let refusal =
+        site.sh("! ETCDCTL_ENDPOINTS=$SHADOW quoratectl undo /app/ --to-revision 2 --yes 2>&1");
+    assert!(!refusal.contains("promote"), "{refusal}");
+    site.set("ETCDCTL_ENDPOINTS", "");
+    assert_has(
+        &paste_last_command(&mut site, &refusal),
+        &["rolled back: 1"],
+    );
+    site.wait_for("first", &"quoratectl --endpoints $SHADOW get $KEY".into());
+}

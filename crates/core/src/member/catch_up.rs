@@ -8,8 +8,8 @@
 //! They leave two thirds of the space that would be free without them, or a quarter after a snapshot. A member beyond these limits needs
 //! a snapshot, so nothing is kept for it.
 //!
-//! Followers keep entries too, because they may lead later. They do not know how far another member is. So they take it for current once it
-//! has been connected, under a leader, for as long as a slow member needs to catch up.
+//! Followers keep entries too, because they may lead later. A heartbeat tells them the index after which the leader keeps entries, in a
+//! field that Raft does not use there. If the leader tells nothing, as etcd does, they keep nothing.
 //!
 //! [`Bounds::held_bytes`]: crate::Bounds::held_bytes
 use std::collections::BTreeMap;
@@ -25,8 +25,6 @@ use crate::raft_conversion::wal_entry_to_raft;
 
 /// Most unacknowledged messages to a follower that gets its entries from the WAL. They share no memory with the log.
 const READ_INFLIGHT_MESSAGES: usize = 32;
-/// Least rate at which a member is expected to catch up.
-const SLOWEST_BYTES_PER_MS: u64 = 1 << 10;
 
 /// The entries that other members need.
 #[derive(Debug, Default)]
@@ -38,6 +36,8 @@ pub(super) struct CatchUp {
     lost_until: u64,
     /// Index after which entries are kept, if a member needs any.
     kept_after: Option<u64>,
+    /// Sender of the last heartbeat that `needs` lack, and the index that it has told.
+    told: Option<(u64, u64)>,
     is_reading: bool,
 }
 
@@ -45,12 +45,8 @@ pub(super) struct CatchUp {
 struct Need {
     /// Index of the last entry that the member has, or is getting in a snapshot.
     after: u64,
-    /// Index that it has probably reached. It replaces `after` if that exceeds the limits.
-    likely_after: u64,
     /// True from a snapshot until the member has caught up.
     has_snapshot: bool,
-    /// Time from which a follower takes the member for current.
-    current_from_ms: u64,
 }
 
 /// A read of entries for a follower.
@@ -107,11 +103,19 @@ impl CatchUp {
     pub(super) fn note_snapshot(&mut self, follower: u64, index: u64) {
         let need = Need {
             after: index,
-            likely_after: index,
             has_snapshot: true,
-            current_from_ms: u64::MAX,
         };
         self.needs.insert(follower, need);
+    }
+
+    /// Returns the index for this leader's heartbeats. It is 0 if nothing is kept.
+    pub(super) fn index_to_tell(&self) -> u64 {
+        self.kept_after.unwrap_or(0)
+    }
+
+    /// Takes in the index in a heartbeat of the leader.
+    pub(super) fn note_heartbeat(&mut self, leader: u64, index: u64) {
+        self.told = Some((leader, index));
     }
 }
 
@@ -119,7 +123,7 @@ impl Member {
     /// Decides which entries are kept for other members, and gives up the retained ones before them.
     pub(super) fn update_kept_entries(&mut self) {
         self.update_needs();
-        self.lower_excessive_needs();
+        self.report_outrun_snapshots();
         let needs = self.catch_up.needs.values();
         let served = needs.filter(|need| self.can_serve(**need));
         self.catch_up.kept_after = served.map(|need| need.after).min();
@@ -145,20 +149,17 @@ impl Member {
         }
     }
 
-    /// Lowers the needs that exceed the limits. Reports each member that will get another snapshot because of that.
-    fn lower_excessive_needs(&mut self) {
+    /// Reports each member that will get another snapshot, because its need exceeds the limits.
+    fn report_outrun_snapshots(&mut self) {
         let needs = self.catch_up.needs.iter();
-        let excessive = needs.filter(|(_, need)| !self.can_serve(**need));
-        for (id, mut need) in Vec::from_iter(excessive.map(|(id, need)| (*id, *need))) {
-            if need.has_snapshot {
-                self.actions.notices.push(LogEvent::SnapshotOutrun {
-                    member: MemberId(id),
-                    kept_bytes: self.node.store().stored_bytes_after(need.after),
-                    free_bytes: self.shared_status.free_space(),
-                });
-            }
+        let outrun = needs.filter(|(_, need)| need.has_snapshot && !self.can_serve(**need));
+        for (id, mut need) in Vec::from_iter(outrun.map(|(id, need)| (*id, *need))) {
+            self.actions.notices.push(LogEvent::SnapshotOutrun {
+                member: MemberId(id),
+                kept_bytes: self.node.store().stored_bytes_after(need.after),
+                free_bytes: self.shared_status.free_space(),
+            });
             need.has_snapshot = false;
-            need.after = need.after.max(need.likely_after);
             self.catch_up.needs.insert(id, need);
         }
     }
@@ -166,21 +167,13 @@ impl Member {
     fn update_needs(&mut self) {
         let is_leader = self.is_leader();
         let compact_index = self.default_compact_index();
-        let likely_index = compact_index.max(self.log_snapshots.last_index());
-        // The WAL has the entries after its snapshot in any case.
-        let current_index = match self.catch_up.reads_wal {
-            true => self.log_snapshots.last_index(),
-            false => likely_index,
-        };
-        let has_leader = self.node.raft.leader_id != 0;
-        let grace_ms = self.config.request_timeout_ms();
-        let log = self.node.store();
-        let unknown = Need {
-            after: self.node.raft.raft_log.first_index() - 1,
-            likely_after: 0,
+        let before_log = self.node.raft.raft_log.first_index() - 1;
+        let oldest = before_log.max(self.catch_up.lost_until);
+        let kept_after = |index: u64| Need {
+            after: index.min(self.applied.index).max(oldest),
             has_snapshot: false,
-            current_from_ms: 0,
         };
+        let told = self.catch_up.told.take();
         let members = self.node.raft.prs();
         let needs = &mut self.catch_up.needs;
         needs.retain(|id, _| members.get(*id).is_some());
@@ -188,21 +181,14 @@ impl Member {
             .iter()
             .filter(|(id, _)| **id != self.config.member_id.0);
         for (id, progress) in others {
-            let need = needs.entry(*id).or_insert(unknown);
-            if is_leader || !has_leader || !self.active_peers.is_active(MemberId(*id)) {
-                let catch_up_ms = log.stored_bytes_after(need.after) / SLOWEST_BYTES_PER_MS;
-                need.current_from_ms = self.now_ms + grace_ms + catch_up_ms;
-            } else {
-                need.likely_after = likely_index;
+            let need = needs.entry(*id).or_insert(kept_after(oldest));
+            if let Some((leader, index)) = told {
+                let is_current = *id == leader || index == 0;
+                *need = kept_after(if is_current { u64::MAX } else { index });
             }
-            let reached = match is_leader {
-                true => progress.matched,
-                false if self.now_ms > need.current_from_ms => current_index,
-                false => 0,
-            };
-            if reached >= need.after {
-                need.after = reached;
-                need.has_snapshot &= reached < compact_index;
+            if is_leader && progress.matched >= need.after {
+                need.after = progress.matched;
+                need.has_snapshot &= progress.matched < compact_index;
             }
         }
     }

@@ -50,11 +50,6 @@ impl LogSnapshots {
         }
     }
 
-    /// Returns the index of the last snapshot.
-    pub(super) fn last_index(&self) -> u64 {
-        self.last_index
-    }
-
     /// Adds the size of entries written to the log.
     pub(super) fn add_log_bytes(&mut self, bytes: u64) {
         self.log_bytes += bytes;

@@ -46,6 +46,7 @@ impl Member {
     /// Some messages are changed on the way:
     /// - A proposal that is bound to a term has it in `log_term`, because raft allows none in `term`. It is moved
     ///   there.
+    /// - A heartbeat gets the index after which entries are kept for other members.
     /// - A ReadIndex response gets back the follower's own request id.
     /// - The commit of a member's removal is hidden until it is durable, or else the message waits for that.
     pub(super) fn send(&mut self, messages: Vec<Message>, after_log: bool) -> Vec<raftpb::Message> {
@@ -68,6 +69,9 @@ impl Member {
             }
             if kind == MessageType::MsgPropose {
                 message.term = std::mem::take(&mut message.log_term);
+            }
+            if kind == MessageType::MsgHeartbeat {
+                message.index = self.catch_up.index_to_tell();
             }
             if kind == MessageType::MsgReadIndexResp {
                 restore_request_id(&mut message);

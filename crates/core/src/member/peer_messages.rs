@@ -84,6 +84,10 @@ impl Member {
         self.check_against_log(kind, &message)?;
         if kind == raftpb::MessageType::MsgHeartbeat {
             self.limit_heartbeat_commit(&mut message);
+            if message.term() >= self.node.raft.term {
+                self.catch_up
+                    .note_heartbeat(message.from(), message.index());
+            }
         }
         let is_leader = self.is_leader();
         let message = message_to_raft(message).ok_or(RejectReason::UnknownType)?;

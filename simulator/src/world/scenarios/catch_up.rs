@@ -88,6 +88,25 @@ fn next_leader_has_kept_the_entries_too() {
     assert!(absence.world.hits(READ) > 5);
 }
 
+/// The member is connected and stores no entries, like one behind a slow link.
+#[test]
+fn next_leader_has_kept_the_entries_of_a_long_catch_up() {
+    let mut absence = Absence::new();
+    let next = 1 + absence.absent % 3;
+    absence.world.run_ms(5_000);
+    absence.world.stall_log(absence.absent, 60_000);
+    absence.world.heal();
+    absence.world.run_ms(40_000);
+    absence.world.kill(absence.absent, true, 5_000);
+    let target = absence.world.machine(next).member_id;
+    let request = |token| Submission::MoveLeader { token, target };
+    absence.world.submit_request(absence.leader, request);
+    absence
+        .world
+        .run_until("the transfer", 1_000, |w| w.leader() == Some(next));
+    assert_eq!(absence.end(), 0);
+}
+
 #[test]
 fn follower_that_returns_for_a_quorum_needs_no_snapshot() {
     let mut absence = Absence::new();

@@ -10,6 +10,9 @@ use serde_json::Value;
 
 use crate::{HashKv, Versions};
 
+/// Error text that stands for an empty list of members.
+pub(crate) const NO_MEMBERS: &str = "the member does not know the cluster yet";
+
 /// etcd's texts for an undecided cluster version and an unknown storage version.
 const NOT_DECIDED: &str = "not_decided";
 const UNKNOWN: &str = "unknown";

@@ -31,7 +31,7 @@ pub enum Reply {
     Silent,
     /// The member has not started either, and is empty.
     NotStarted,
-    /// Its list, which may be outdated.
+    /// Its list, which may be outdated. It is empty if a new member has restarted before its first entry.
     Members(RunningCluster),
 }
 
@@ -86,7 +86,7 @@ async fn ask(
     urls: &[String],
     timeout: Duration,
 ) -> (Reply, Option<LineageSummary>) {
-    let reply = match client.members(urls, timeout).await {
+    let reply = match client.known_members(urls, timeout).await {
         Ok((cluster_id, members)) => {
             sender.cluster_id = cluster_id;
             Reply::Members(RunningCluster {

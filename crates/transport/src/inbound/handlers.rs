@@ -49,8 +49,10 @@ pub(super) fn members(shared: &Arc<Shared>, request: &Request<Incoming>) -> Http
     }
     let members = shared.service.members();
     if members.is_empty() {
-        let text = "the member does not know the cluster yet";
-        return with_cluster_id(shared, error(StatusCode::SERVICE_UNAVAILABLE, text));
+        return with_cluster_id(
+            shared,
+            error(StatusCode::SERVICE_UNAVAILABLE, json::NO_MEMBERS),
+        );
     }
     let text = json::write_members(members);
     with_cluster_id(shared, with_content(StatusCode::OK, JSON, text))

@@ -110,13 +110,37 @@ impl PeerClient {
     ) -> Result<(ClusterId, Vec<Member>), Error> {
         let call = get("/members", timeout);
         self.try_each_url(urls, &call, |reply| {
-            expect_ok(reply)?;
-            let cluster = reply.headers.get(CLUSTER_ID);
-            let cluster = cluster.and_then(|id| parse_id(id.to_str().ok()?));
-            let cluster = cluster.ok_or(Error::Malformed("cluster ID in a response"))?;
-            let members =
-                json::parse_members(&reply.body).ok_or(Error::Malformed("member list"))?;
-            Ok((ClusterId(cluster.0), members))
+            let members = read_members(reply)?;
+            Ok((read_cluster_id(reply)?, members))
+        })
+        .await
+    }
+
+    /// Works like [`Self::members`], but returns an empty list for a running member that knows no members yet.
+    ///
+    /// # Errors
+    ///
+    /// The error of the last URL, if no URL gives a valid response.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe.
+    #[doc(hidden)]
+    pub async fn known_members(
+        &self,
+        urls: &[String],
+        timeout: Duration,
+    ) -> Result<(ClusterId, Vec<Member>), Error> {
+        let call = get("/members", timeout);
+        self.try_each_url(urls, &call, |reply| {
+            // etcd encodes its empty list as `null`.
+            let is_empty =
+                [json::NO_MEMBERS.as_bytes(), b"null"].contains(&reply.body.trim_ascii());
+            let members = match is_empty {
+                true => Vec::new(),
+                false => read_members(reply)?,
+            };
+            Ok((read_cluster_id(reply)?, members))
         })
         .await
     }
@@ -407,6 +431,18 @@ fn expect_ok(reply: &PeerResponse) -> Result<(), Error> {
         return Ok(());
     }
     Err(reply.unexpected_status())
+}
+
+fn read_members(reply: &PeerResponse) -> Result<Vec<Member>, Error> {
+    expect_ok(reply)?;
+    json::parse_members(&reply.body).ok_or(Error::Malformed("member list"))
+}
+
+fn read_cluster_id(reply: &PeerResponse) -> Result<ClusterId, Error> {
+    let header = reply.headers.get(CLUSTER_ID);
+    let id = header.and_then(|id| parse_id(id.to_str().ok()?));
+    let id = id.ok_or(Error::Malformed("cluster ID in a response"))?;
+    Ok(ClusterId(id.0))
 }
 
 /// Converts the status of a response to a lease request into an error, unless it is 200.

@@ -290,3 +290,27 @@ fn member_without_data_does_not_start() {
     let refusal = site.on(1).try_run(&empty.into()).unwrap_err();
     assert!(refusal.to_string().contains("has no data to move"));
 }
+
+#[test]
+fn flag_that_stays_set_reaches_a_new_member_that_has_restarted_without_data() {
+    let _turn = share_machine();
+    let mut site = Site::new(3, true);
+    let start = "quorate $FLAGS".into();
+    site.serve(1, &start).wait_ready().unwrap();
+    let add = "quoratectl member add $NAME --peer-urls $PEER_URL".into();
+    site.on(2).wait_for("added", &add);
+    site.serve(2, &start).wait_ready().unwrap();
+    let add_learner = "quoratectl member add $NAME --peer-urls $PEER_URL --learner".into();
+    site.on(3).wait_for("added", &add_learner);
+    // Without a leader, the new member gets a member list and no entry.
+    site.stop(2);
+    site.serve(1, &start);
+    wait_for("starting local member", || site.log(1));
+    site.serve(3, &start);
+    wait_for("starting local member", || site.log(3));
+    site.stop_all();
+    let with_flag = "quorate $FLAGS --update-peer-urls".into();
+    site.serve(1, &with_flag);
+    site.serve(2, &with_flag);
+    site.serve(3, &start).wait_ready().unwrap();
+}

@@ -40,6 +40,8 @@ pub(super) struct Host {
     pub(super) room_percent: Option<u64>,
     /// The plan with which its last process was refused.
     pub(super) refusal: Option<Decision>,
+    /// True if its cluster has had another peer URL for it since its start.
+    pub(super) was_listed_elsewhere: bool,
     /// Number of its last runs that have ended with its removal.
     pub(super) removals: u32,
     /// Id under which it has found out, on this volume, that it has lost data.
@@ -133,6 +135,7 @@ impl Host {
             shown: None,
             room_percent: None,
             refusal: None,
+            was_listed_elsewhere: false,
             removals: 0,
             lost_id: None,
             asks_for_replacement: false,

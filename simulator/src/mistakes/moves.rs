@@ -16,6 +16,7 @@ impl Host {
     /// Begins the move of a member that has just started, if it has the flag.
     pub(super) fn begin_move(&mut self) {
         self.moving = self.flags.new_move(self.machine.member_id.0);
+        self.was_listed_elsewhere = false;
         if let (Some(_), Some(running)) = (&self.moving, &mut self.machine.running) {
             running.remotes.clear();
         }
@@ -76,6 +77,8 @@ impl Run {
         }
         let host = self.host(number);
         let members = host.sought_members().unwrap_or_default();
+        let own = members.iter().find(|m| m.id == host.machine.member_id.0);
+        host.was_listed_elsewhere |= own.is_some_and(|own| own.peer_ur_ls != [peer_url(number)]);
         match host
             .moving
             .as_mut()
@@ -103,7 +106,8 @@ impl Run {
         state.candidates(members, member).into_iter().find(is_found)
     }
 
-    /// Has a member record the peer URLs of another. They must not replace those at which that one is.
+    /// Has a member record the peer URLs of another. They must not replace those at which that one is, unless the member
+    /// is moving with a wrong list.
     fn update_url(&mut self, number: u64, id: MemberId, peer_urls: Vec<String>) -> CheckResult {
         let host = &self.hosts[&number];
         let members = host.member().map(|m| m.status().members());
@@ -113,7 +117,9 @@ impl Run {
                 && member.peer_ur_ls == [peer_url(other.address)]
         };
         let is_current = |m: &Member| m.id == id.0 && self.hosts.values().any(|h| is_at(m, h));
-        if members.is_some_and(|members| members.iter().any(is_current)) {
+        let obeys_wrong_list =
+            host.was_listed_elsewhere && host.settings.initial != self.side_of(host.is_copy);
+        if !obeys_wrong_list && members.is_some_and(|members| members.iter().any(is_current)) {
             let text = format!("m{number} replaces the current URL of {id} with {peer_urls:?}");
             return Err(Violation::new("a finished flag changes nothing", text));
         }

@@ -45,7 +45,6 @@ pub struct RevisionKey {
     tombstone: bool,
 }
 
-const KEY_BYTES: usize = 17;
 const TOMBSTONE_KEY_BYTES: usize = 18;
 const SEPARATOR: u8 = b'_';
 const TOMBSTONE_MARK: u8 = b't';
@@ -53,7 +52,7 @@ const TOMBSTONE_MARK: u8 = b't';
 impl Revision {
     /// Size of a table key without a tombstone mark.
     #[doc(hidden)]
-    pub const KEY_BYTES: usize = KEY_BYTES;
+    pub const KEY_BYTES: usize = 17;
     /// The smallest revision that can be stored.
     pub const MIN: Revision = Revision { main: 0, sub: 0 };
     /// The largest revision that can be stored.
@@ -74,8 +73,8 @@ impl Revision {
         let mut bytes = [0; TOMBSTONE_KEY_BYTES];
         bytes[..8].copy_from_slice(&self.main.to_be_bytes());
         bytes[8] = SEPARATOR;
-        bytes[9..KEY_BYTES].copy_from_slice(&self.sub.to_be_bytes());
-        bytes[KEY_BYTES] = TOMBSTONE_MARK;
+        bytes[9..Revision::KEY_BYTES].copy_from_slice(&self.sub.to_be_bytes());
+        bytes[Revision::KEY_BYTES] = TOMBSTONE_MARK;
         RevisionKey { bytes, tombstone }
     }
 
@@ -83,8 +82,10 @@ impl Revision {
     #[must_use]
     pub fn from_table_key(key: &[u8]) -> Option<(Revision, bool)> {
         let (head, tombstone) = match key.len() {
-            KEY_BYTES => (key, false),
-            TOMBSTONE_KEY_BYTES if key[KEY_BYTES] == TOMBSTONE_MARK => (&key[..KEY_BYTES], true),
+            Revision::KEY_BYTES => (key, false),
+            TOMBSTONE_KEY_BYTES if key[Revision::KEY_BYTES] == TOMBSTONE_MARK => {
+                (&key[..Revision::KEY_BYTES], true)
+            }
             _ => return None,
         };
         let main = i64::from_be_bytes(head[..8].try_into().ok()?);
@@ -107,7 +108,7 @@ impl RevisionKey {
         if self.tombstone {
             &self.bytes
         } else {
-            &self.bytes[..KEY_BYTES]
+            &self.bytes[..Revision::KEY_BYTES]
         }
     }
 }

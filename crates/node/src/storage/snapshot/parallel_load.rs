@@ -11,7 +11,7 @@ use quorate_mvcc::{KeyIndexBuilder, Options};
 /// Largest number of batches that wait for the writer, and for the index. A batch has some MiB.
 const QUEUED_BATCHES_MAX: usize = 3;
 /// Bytes of rows in a worthwhile transaction from which on no more batches are added, while a row snapshot arrives.
-const TXN_BYTES_MAX: usize = 4 << 20;
+const FULL_TXN_BYTES: usize = 4 << 20;
 
 /// Reads rows, writes them and builds the key index in parallel, on three threads.
 #[derive(Debug)]
@@ -138,7 +138,7 @@ pub(super) fn bulk_load(
     })
 }
 
-/// Waits for batches until they have `bytes_min` bytes, and appends those that have arrived, up to `TXN_BYTES_MAX`.
+/// Waits for batches until they have `bytes_min` bytes, and appends those that have arrived, up to `FULL_TXN_BYTES`.
 /// Returns `None` after the last batch.
 fn gather_batches(batches: &Receiver<Vec<TableRow>>, bytes_min: u64) -> Option<Vec<TableRow>> {
     let bytes_of = |rows: &[TableRow]| -> usize {
@@ -151,7 +151,7 @@ fn gather_batches(batches: &Receiver<Vec<TableRow>>, bytes_min: u64) -> Option<V
     loop {
         let more = if (bytes as u64) < bytes_min {
             batches.recv().ok()
-        } else if bytes < TXN_BYTES_MAX {
+        } else if bytes < FULL_TXN_BYTES {
             batches.try_recv().ok()
         } else {
             None

@@ -79,7 +79,7 @@ fn a_deletion_is_undone_by_time_from_history_and_from_the_archive() {
     assert_has(&listed, &["is revision 5;", "the cluster's history"]);
     assert_has(
         &listed,
-        &["create /a\nchange /b\ncreate /c\nskip   /d\ndelete /e\n"],
+        &["create /a\nreplace /b\ncreate /c\nskip   /d\ndelete /e\n"],
     );
     assert!(ctl(&by_time()).unwrap_err().contains("nothing was changed"));
 

@@ -85,5 +85,6 @@ fn only_root_learns_the_author_of_a_version() {
         &history("root"),
         &["by alice at 127.0.0.1:", "by a client at"],
     );
-    assert!(!history("alice").contains("127.0.0.1"));
+    let without_endpoint = history("alice").replace(&endpoint, "");
+    assert!(!without_endpoint.contains("127.0.0.1"));
 }

@@ -30,6 +30,7 @@ pub(super) struct Report {
     changes: Vec<Listed>,
     left: Vec<Left>,
     /// Warnings about the things that keys alone do not bring back.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) warnings: Vec<String>,
     /// Number of keys whose writes are acknowledged.
     pub(super) written: u64,

@@ -20,6 +20,8 @@ use crate::machine::share_machine;
 fn du_agrees_with_a_scan_and_names_history_also_after_a_restart() {
     let (setup, mut server) = start_member(&[]);
     let endpoint = setup.endpoint();
+    // Growth counts from the time mark of the start, which a write within 10 ms would replace.
+    std::thread::sleep(std::time::Duration::from_millis(20));
     let large = format!("put /app/big/k {}", "x".repeat(30_000));
     run(
         &endpoint,

@@ -401,8 +401,8 @@ impl Run {
         format!("the hosts, their processes, leaders and links: {states:?}")
     }
 
-    /// Does what etcd needs too: updates the URL of a leader that was forced at a new address, and removes a member that has never
-    /// started because it has moved, or its flags name another cluster.
+    /// Does what etcd needs too: updates the URL of a leader that was forced at a new address, and removes a learner or a member that
+    /// has never started if it has moved, or its flags name another cluster.
     pub(super) fn correct_member_list(&mut self) -> CheckResult {
         let Some(leader) = self.leader().filter(|_| self.is_scripted) else {
             return Ok(());
@@ -418,7 +418,7 @@ impl Run {
             let host = address.and_then(|address| self.hosts.get(&address));
             if id == machine.member_id && member.peer_ur_ls != peer_urls {
                 changes.push(MemberChange::Update { id, peer_urls });
-            } else if !member.has_started() && host.is_none_or(is_elsewhere) {
+            } else if (member.is_learner || !member.has_started()) && host.is_none_or(is_elsewhere) {
                 changes.push(MemberChange::Remove { id });
             }
         }

@@ -65,6 +65,8 @@ pub struct Deletion {
     /// The namespace that has all its keys, if there is one.
     namespace: Option<Container>,
     has_one_key: bool,
+    /// False if it had begun before the first change that was added.
+    has_beginning: bool,
 }
 
 /// The deletions that may still grow.
@@ -162,6 +164,7 @@ impl Deletions {
         let began_in_this_revision = deletion.first_revision == change.kv.mod_revision;
         // A range deletion may have a container among its keys, and Kubernetes has no part in that.
         if is_own_container && !(change.is_deletion() && began_in_this_revision) {
+            deletion.has_beginning &= deletion.container.is_some() || began_in_this_revision;
             deletion.container = container;
             deletion.is_finished = change.is_deletion();
         }
@@ -219,6 +222,7 @@ impl Deletion {
             common_len: change.kv.key.len(),
             namespace,
             has_one_key: true,
+            has_beginning: change.begins_deletion(),
         }
     }
 
@@ -313,7 +317,8 @@ impl Deletion {
         let keys = self.selection(registry, within).arguments();
         let before = self.first_revision - 1;
         let last = self.last_revision;
-        match self.is_finished {
+        // Without revisions, the command searches for the beginning of a container's deletion.
+        match self.container.is_none() || (self.is_finished && self.has_beginning) {
             true => format!(
                 "quoratectl undo {keys} --only-deleted --to-revision {before} --until-revision {last}"
             ),

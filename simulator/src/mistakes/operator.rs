@@ -418,7 +418,8 @@ impl Run {
             let host = address.and_then(|address| self.hosts.get(&address));
             if id == machine.member_id && member.peer_ur_ls != peer_urls {
                 changes.push(MemberChange::Update { id, peer_urls });
-            } else if (member.is_learner || !member.has_started()) && host.is_none_or(is_elsewhere) {
+            } else if (member.is_learner || !member.has_started()) && host.is_none_or(is_elsewhere)
+            {
                 changes.push(MemberChange::Remove { id });
             }
         }

@@ -14,8 +14,9 @@ fn deletions_of(script: &str) -> Vec<String> {
             continue;
         };
         let value = if verb == "mark" { TERMINATING } else { INTACT };
+        let unseen = if verb == "end" { TERMINATING } else { INTACT };
         let previous = KeyValue {
-            value: values.insert(key, value).unwrap_or(INTACT).into(),
+            value: values.insert(key, value).unwrap_or(unseen).into(),
             lease: (verb == "expire").into(),
             ..KeyValue::default()
         };
@@ -126,4 +127,12 @@ fn range_deletion_is_not_that_of_the_container_among_its_keys() {
         2 0 del /registry/namespaces/shop
         2 0 del /registry/pods/shop/p";
     assert_eq!(deletions_of(script), ["3: '/registry/' from 1 to 2"]);
+}
+
+#[test]
+fn namespace_whose_mark_is_out_of_sight_gets_no_revisions() {
+    let script = "
+        7 0 del /registry/pods/shop/p
+        8 1 end /registry/namespaces/shop";
+    assert_eq!(deletions_of(script), ["2: --namespace 'shop'"]);
 }

@@ -17,6 +17,8 @@ use super::{CheckResult, Run, STEP_MS};
 use crate::check::Violation;
 use crate::node::{DATA_DIR, Machine, machine_at, peer_url};
 
+/// Name of the check that the members become one cluster.
+const WAY_OUT: &str = "there is a way out";
 /// Number of steps in which the members must become one cluster again.
 const WAY_OUT_STEPS_MAX: u64 = 2_000;
 /// Number of steps after which the operator sees that there are two clusters.
@@ -352,7 +354,11 @@ impl Run {
         if self.mistakes > 0 && !self.begin_recovery() {
             return Ok(());
         }
-        self.converge()?;
+        match self.converge() {
+            // A survivor without writes yields to a restored member. If that one is broken, only another restore helps.
+            Err(stuck) if stuck.check == WAY_OUT && !self.has_whole_host() => return Ok(()),
+            converged => converged?,
+        }
         let replaced = Path::new(DATA_DIR).join("member").join(REPLACED_FILE);
         let has_replaced = |number: &u64| self.hosts[number].machine.disk.peek(&replaced).is_ok();
         match self.numbers().into_iter().find(has_replaced) {
@@ -384,7 +390,11 @@ impl Run {
                 return Ok(());
             }
         }
-        Err(Violation::new("there is a way out", self.describe_hosts()))
+        Err(Violation::new(WAY_OUT, self.describe_hosts()))
+    }
+
+    fn has_whole_host(&self) -> bool {
+        self.hosts.values().any(Host::has_log_and_database)
     }
 
     pub(super) fn describe_hosts(&self) -> String {

@@ -263,7 +263,9 @@ pub(crate) fn check_leaks(world: &World) -> Result<(), Violation> {
         let (snap, wal) = machine.files();
         let is_left = |name: &&String| {
             let is_snapshot = name.ends_with(".snap") && !name.contains(".tmp");
-            !is_snapshot && *name != "quorate.db"
+            // If the removal of a replaced file fails, only the next start repeats it.
+            let may_be_stuck = machine.is_faulty && name.contains(".displaced.");
+            !is_snapshot && !may_be_stuck && *name != "quorate.db"
         };
         if let Some(name) = snap.iter().find(is_left) {
             return leak(format!("{name} is left over on m{number}"));

@@ -73,9 +73,11 @@ fn connection_is_served_while_its_reads_wait_for_the_disk() {
         assert!((&mut get).now_or_never().is_none());
 
         drop(hanging);
-        assert_eq!(get.await.unwrap().kvs[0].value, "old");
-        assert_eq!(next(&mut resumed).await.events.len(), 1);
-        let (all, one) = tokio::join!(next(&mut all), next(&mut one));
+        // The streams share the window of the connection, so a large response that is not read would hold up the others.
+        let (got, resumed, all, one) =
+            tokio::join!(get, next(&mut resumed), next(&mut all), next(&mut one));
+        assert_eq!(got.unwrap().kvs[0].value, "old");
+        assert_eq!(resumed.events.len(), 1);
         for (response, count) in [(all, 6), (one, 1)] {
             let events = response.events.into_iter();
             let lens = Vec::from_iter(events.map(|event| event.prev_kv.unwrap().value.len()));

@@ -37,6 +37,8 @@ pub(crate) struct PeerState {
     active_since: Mutex<Option<Instant>>,
     /// True if a member of another cluster rejected the last stream that failed.
     pub(crate) is_foreign: AtomicBool,
+    /// Is notified when the peer has opened a stream from this member, which shows that it runs.
+    pub(crate) has_dialed: tokio::sync::Notify,
     /// Cause of the last failed connection, for messages.
     last_error: Mutex<Option<String>>,
 }
@@ -57,6 +59,7 @@ impl PeerState {
             counters,
             receiver,
             paused: AtomicBool::new(false),
+            has_dialed: tokio::sync::Notify::new(),
             quorate: AtomicBool::new(false),
             plain_streams: AtomicU32::new(0),
             checksummed_streams: Arc::new(()),

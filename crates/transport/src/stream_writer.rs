@@ -212,6 +212,7 @@ impl StreamWriter {
             self.peer.report_lost(lost);
         }
         self.peer.activate();
+        self.peer.has_dialed.notify_waiters();
         tracing::info!(
             "stream-writer-type" = self.kind.name(),
             "remote-peer-id" = %self.peer.id,

@@ -103,7 +103,10 @@ pub(crate) async fn run_stream(shared: Arc<Shared>, peer: Arc<PeerState>, kind: 
             }
             Err(error) => record_open_failure(&shared, &peer, kind, &error),
         }
-        tokio::time::sleep_until(began + pause).await;
+        // A peer that is back does not wait for the end of a long pause.
+        let has_dialed = peer.has_dialed.notified();
+        tokio::time::sleep_until(began + pause.min(pause_min)).await;
+        let _ = tokio::time::timeout_at(began + pause, has_dialed).await;
         pause = (pause * 2).min(pause_max);
     }
 }

@@ -1,6 +1,6 @@
 //! Tests of peers that respond slowly, or whose names resolve slowly.
 use std::sync::{Arc, Barrier};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate_net::{Dialer, SharedLookups};
 use quorate_transport::PeerClient;
@@ -42,4 +42,22 @@ fn stream_opens_although_the_response_takes_longer_than_an_election_timeout() {
     wait(&runtime, "a stream delivers", || {
         one.metrics(2).received_bytes > 0
     });
+}
+
+#[test]
+fn peer_that_opens_a_stream_is_dialed_before_the_pause_ends() {
+    let runtime = runtime();
+    let mut patient = config(1);
+    patient.election_timeout = 4 * TEST_TIMEOUT;
+    let two = TestMember::start(&runtime, config(2));
+    let one = TestMember::start(&runtime, patient);
+    // The attempts fail while the peer does not know this member. They are at 2.5 s, and then at 5.1 s.
+    one.add(&two);
+    runtime.block_on(async { tokio::time::sleep(Duration::from_millis(2_700)).await });
+    let added = Instant::now();
+    two.add(&one);
+    wait(&runtime, "a stream delivers", || {
+        one.metrics(2).received_bytes > 0
+    });
+    assert!(added.elapsed() < Duration::from_secs(2));
 }

@@ -8,14 +8,14 @@
 //! They leave two thirds of the space that would be free without them, or a quarter after a snapshot. A member beyond these limits needs
 //! a snapshot, so nothing is kept for it.
 //!
-//! Followers keep entries too, because they may lead later. A heartbeat tells them the index after which the leader keeps entries, in a
-//! field that Raft does not use there. If the leader tells nothing, as etcd does, they keep nothing.
+//! Followers keep entries too, because they may lead later. A heartbeat tells them the oldest need that the leader serves, in two
+//! fields that Raft does not use there. If the leader tells nothing, as etcd does, they keep nothing.
 //!
 //! [`Bounds::held_bytes`]: crate::Bounds::held_bytes
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use quorate_proto::MemberId;
+use quorate_proto::{MemberId, raftpb};
 use quorate_wal::{LastCommitted, LogReader};
 use raft::Progress;
 
@@ -34,14 +34,14 @@ pub(super) struct CatchUp {
     needs: BTreeMap<u64, Need>,
     /// Index up to which the WAL has been released, or may be damaged.
     lost_until: u64,
-    /// Index after which entries are kept, if a member needs any.
-    kept_after: Option<u64>,
-    /// Sender of the last heartbeat that `needs` lack, and the index that it has told.
-    told: Option<(u64, u64)>,
+    /// The oldest need that is within the limits.
+    oldest_served: Option<Need>,
+    /// The leader and the need in its last heartbeat, until `needs` are updated with them.
+    told: Option<(u64, Need)>,
     is_reading: bool,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Need {
     /// Index of the last entry that the member has, or is getting in a snapshot.
     after: u64,
@@ -82,14 +82,14 @@ impl LogReadJob {
 impl CatchUp {
     /// Returns the index after which the WAL must be kept.
     pub(super) fn wal_kept_after(&self) -> u64 {
-        let kept_after = self.kept_after.filter(|_| self.reads_wal);
-        kept_after.unwrap_or(u64::MAX)
+        let need = self.oldest_served.filter(|_| self.reads_wal);
+        need.map_or(u64::MAX, |need| need.after)
     }
 
     /// Returns the index after which the log in memory must be kept.
     pub(super) fn memory_kept_after(&self) -> u64 {
-        let kept_after = self.kept_after.filter(|_| !self.reads_wal);
-        kept_after.unwrap_or(u64::MAX)
+        let need = self.oldest_served.filter(|_| !self.reads_wal);
+        need.map_or(u64::MAX, |need| need.after)
     }
 
     /// Records that the entries up to `index` can no longer be read from the WAL.
@@ -108,14 +108,20 @@ impl CatchUp {
         self.needs.insert(follower, need);
     }
 
-    /// Returns the index for this leader's heartbeats. It is 0 if nothing is kept.
-    pub(super) fn index_to_tell(&self) -> u64 {
-        self.kept_after.unwrap_or(0)
+    /// Adds the oldest served need to a heartbeat of this leader. Its index stays 0 if nothing is kept.
+    pub(super) fn tell(&self, heartbeat: &mut raft::eraftpb::Message) {
+        let need = self.oldest_served.unwrap_or_default();
+        heartbeat.index = need.after;
+        heartbeat.reject_hint = need.has_snapshot.into();
     }
 
-    /// Takes in the index in a heartbeat of the leader.
-    pub(super) fn note_heartbeat(&mut self, leader: u64, index: u64) {
-        self.told = Some((leader, index));
+    /// Takes in the need in a heartbeat of the leader.
+    pub(super) fn note_heartbeat(&mut self, heartbeat: &raftpb::Message) {
+        let need = Need {
+            after: heartbeat.index(),
+            has_snapshot: heartbeat.reject_hint() != 0,
+        };
+        self.told = Some((heartbeat.from(), need));
     }
 }
 
@@ -123,10 +129,12 @@ impl Member {
     /// Decides which entries are kept for other members, and gives up the retained ones before them.
     pub(super) fn update_kept_entries(&mut self) {
         self.update_needs();
-        self.report_outrun_snapshots();
-        let needs = self.catch_up.needs.values();
-        let served = needs.filter(|need| self.can_serve(**need));
-        self.catch_up.kept_after = served.map(|need| need.after).min();
+        if self.is_leader() {
+            self.report_outrun_snapshots();
+        }
+        let needs = self.catch_up.needs.values().copied();
+        let served = needs.filter(|need| self.can_serve(*need));
+        self.catch_up.oldest_served = served.min_by_key(|need| (need.after, !need.has_snapshot));
         self.trim_retained_entries();
     }
 
@@ -182,9 +190,14 @@ impl Member {
             .filter(|(id, _)| **id != self.config.member_id.0);
         for (id, progress) in others {
             let need = needs.entry(*id).or_insert(kept_after(oldest));
-            if let Some((leader, index)) = told {
-                let is_current = *id == leader || index == 0;
-                *need = kept_after(if is_current { u64::MAX } else { index });
+            match told {
+                // A follower is not told whose need it is, so it assumes it for all but the leader.
+                Some((leader, told)) if *id != leader && told.after > 0 => {
+                    *need = kept_after(told.after);
+                    need.has_snapshot = told.has_snapshot;
+                }
+                Some(_) => *need = kept_after(self.applied.index),
+                None => {}
             }
             if is_leader && progress.matched >= need.after {
                 need.after = progress.matched;

@@ -71,7 +71,7 @@ impl Member {
                 message.term = std::mem::take(&mut message.log_term);
             }
             if kind == MessageType::MsgHeartbeat {
-                message.index = self.catch_up.index_to_tell();
+                self.catch_up.tell(&mut message);
             }
             if kind == MessageType::MsgReadIndexResp {
                 restore_request_id(&mut message);

@@ -85,8 +85,7 @@ impl Member {
         if kind == raftpb::MessageType::MsgHeartbeat {
             self.limit_heartbeat_commit(&mut message);
             if message.term() >= self.node.raft.term {
-                self.catch_up
-                    .note_heartbeat(message.from(), message.index());
+                self.catch_up.note_heartbeat(&message);
             }
         }
         let is_leader = self.is_leader();

@@ -52,6 +52,18 @@ impl Absence {
         self.world.run_ms(1_500);
     }
 
+    /// Writes twice as much as the database has after a compaction, and compacts it.
+    fn outgrow_the_database(&mut self) {
+        self.write(300);
+        self.write(300);
+        let compaction = Request::Compaction(CompactionRequest {
+            revision: self.world.oracle.newest_revision(),
+            physical: true,
+        });
+        self.world.propose(self.leader, compaction);
+        self.world.run_ms(3_000);
+    }
+
     fn segment_count(&self) -> usize {
         self.world.running(self.leader).wal.segment_count()
     }
@@ -108,6 +120,29 @@ fn next_leader_has_kept_the_entries_of_a_long_catch_up() {
 }
 
 #[test]
+fn next_leader_has_kept_the_entries_after_a_snapshot() {
+    let mut absence = Absence::new();
+    let next = 1 + absence.absent % 3;
+    absence.outgrow_the_database();
+    // The member gets its snapshot, and stores no entries until the writes since then exceed the database.
+    absence.world.stall_log(absence.absent, 15_000);
+    absence.world.heal();
+    absence.world.run_ms(3_000);
+    absence.outgrow_the_database();
+    absence
+        .world
+        .run_until("the snapshot", 20_000, |w| w.installs() == 1);
+    absence.world.isolate(absence.absent, true, true);
+    let target = absence.world.machine(next).member_id;
+    let request = |token| Submission::MoveLeader { token, target };
+    absence.world.submit_request(absence.leader, request);
+    absence
+        .world
+        .run_until("the transfer", 1_000, |w| w.leader() == Some(next));
+    assert_eq!(absence.end(), 1);
+}
+
+#[test]
 fn follower_that_returns_for_a_quorum_needs_no_snapshot() {
     let mut absence = Absence::new();
     absence.world.kill(absence.leader, false, 9_000);
@@ -118,14 +153,7 @@ fn follower_that_returns_for_a_quorum_needs_no_snapshot() {
 fn nothing_is_kept_for_a_follower_that_lacks_more_than_the_database() {
     let mut absence = Absence::new();
     let kept = absence.segment_count();
-    absence.write(300);
-    absence.write(300);
-    let compaction = Request::Compaction(CompactionRequest {
-        revision: absence.world.oracle.newest_revision(),
-        physical: true,
-    });
-    absence.world.propose(absence.leader, compaction);
-    absence.world.run_ms(3_000);
+    absence.outgrow_the_database();
     assert!(absence.segment_count() < kept);
     assert_eq!(absence.end(), 1);
 }

@@ -182,16 +182,12 @@ impl Move {
         let Some(list) = answer.list_of(own.cluster_id) else {
             return Finding::Absent;
         };
-        if answer
-            .summary
-            .as_ref()
-            .is_some_and(|s| s.member_id != member.id)
-        {
+        let told = answer.summary.as_ref();
+        if told.is_some_and(|told| told.member_id != member.id) {
             return Finding::Absent;
         }
         let has_moved =
             self.phase != Phase::Settled || self.outdated_urls(members, member).is_some();
-        let told = answer.summary.as_ref();
         let is_apart = told.is_some_and(|told| {
             own.history.is_in_line_with(&told.history) == Some(false)
                 || told.is_beyond(&own.history)
@@ -200,10 +196,7 @@ impl Move {
         if self.is_known_by(answer, may_be_behind) {
             return Finding::Found;
         }
-        let tells_flag = answer
-            .summary
-            .as_ref()
-            .is_some_and(|s| s.new_peer_urls.is_some());
+        let tells_flag = told.is_some_and(|told| told.new_peer_urls.is_some());
         match list.members.iter().find(|its| its.id == member.id) {
             Some(its) if !tells_flag && !is_same(&its.peer_ur_ls, &answer.urls) => {
                 Finding::MovedFrom(its.peer_ur_ls.clone())

@@ -354,6 +354,20 @@ impl Archive {
         })
     }
 
+    /// Reads any number of segments in order. It downloads some together when the iterator reaches the first of them.
+    pub(crate) fn stream_segments<'a>(
+        &'a self,
+        mut remaining: &'a [Edge],
+    ) -> impl Iterator<Item = (&'a Edge, Result<Segment, Error>)> {
+        let batches = std::iter::from_fn(move || {
+            let count = first_segments(remaining.iter().take(PREFETCH_SEGMENTS_MAX)).len();
+            remaining
+                .split_off(..count)
+                .filter(|batch| !batch.is_empty())
+        });
+        batches.flat_map(|batch| batch.iter().zip(self.read_segments(batch)))
+    }
+
     /// Downloads and decodes one segment.
     pub(crate) fn read_segment(
         &self,

@@ -14,7 +14,6 @@ use quorate_proto::membershippb::ClusterVersionSetRequest;
 use quorate_snap::ImageReader;
 
 use super::search::{Edge, Moment, Route, Start};
-use crate::archive::{PREFETCH_SEGMENTS_MAX, first_segments};
 use crate::format::base::{Metadata, snapshot_bytes, write_snapshot};
 use crate::format::restored_from::{self, RestoredFrom};
 use crate::{Archive, Error, Fault, Name, Plan, TimelineId};
@@ -254,26 +253,21 @@ impl Replay {
     ) -> Result<(), Error> {
         let is_applied = |edge: &Edge| edge.run.span.end.position.index <= self.index();
         let applied_count = route.segments.partition_point(is_applied);
-        let mut remaining = &route.segments[applied_count..];
-        while !remaining.is_empty() {
-            let batch = first_segments(remaining.iter().take(PREFETCH_SEGMENTS_MAX));
-            remaining = &remaining[batch.len()..];
-            for (edge, segment) in batch.iter().zip(archive.read_segments(&batch)) {
-                let mut entries = segment?.entries;
-                entries.retain(|committed| committed.entry.index > self.index());
-                // The applier compares a digest only if the entry has one.
-                if !options.checks_digests {
-                    entries.iter_mut().for_each(|entry| entry.digest = None);
-                }
-                let applied = self.apply(&entries, moment);
-                applied.map_err(|source| Error::Replay {
-                    name: edge.path(),
-                    source,
-                })?;
-                options.step(Stage::Apply(self.revision()))?;
-                if self.entries_left(moment) == 0 {
-                    return Ok(());
-                }
+        for (edge, segment) in archive.stream_segments(&route.segments[applied_count..]) {
+            let mut entries = segment?.entries;
+            entries.retain(|committed| committed.entry.index > self.index());
+            // The applier compares a digest only if the entry has one.
+            if !options.checks_digests {
+                entries.iter_mut().for_each(|entry| entry.digest = None);
+            }
+            let applied = self.apply(&entries, moment);
+            applied.map_err(|source| Error::Replay {
+                name: edge.path(),
+                source,
+            })?;
+            options.step(Stage::Apply(self.revision()))?;
+            if self.entries_left(moment) == 0 {
+                return Ok(());
             }
         }
         Ok(())

@@ -5,7 +5,6 @@ use quorate_core::DatedMark;
 use quorate_mvcc::Reader;
 
 use super::search::{Edge, Start};
-use crate::archive::{PREFETCH_SEGMENTS_MAX, first_segments};
 use crate::format::segment::Segment;
 use crate::{Archive, BaseName, Chain, Error, Replay, ReplayOptions, Run, Stage};
 
@@ -43,16 +42,11 @@ pub fn scan(
     for run in runs.iter().rev() {
         let segments = run.unfold(archive, timeline)?.into_iter();
         let edges = Vec::from_iter(segments.map(|run| Edge { timeline, run }));
-        let mut remaining = &edges[..];
-        while !remaining.is_empty() {
-            let batch = first_segments(remaining.iter().take(PREFETCH_SEGMENTS_MAX));
-            remaining = &remaining[batch.len()..];
-            for (edge, segment) in batch.iter().zip(archive.read_segments(&batch)) {
-                if scan_segment(&mut replay, edge, segment?, options, visit)?.is_break() {
-                    return Ok(replay.revision());
-                }
-                options.step(Stage::Apply(replay.revision()))?;
+        for (edge, segment) in archive.stream_segments(&edges) {
+            if scan_segment(&mut replay, edge, segment?, options, visit)?.is_break() {
+                return Ok(replay.revision());
             }
+            options.step(Stage::Apply(replay.revision()))?;
         }
     }
     Ok(replay.revision())

@@ -244,7 +244,9 @@ pub use image::{
     rename_received, rename_received_for_removal, restore_backup, rows_file, unmark_new_history,
 };
 #[doc(hidden)]
-pub use image::{bump_revision, check_image_with, import_copy, restore_backup_streaming};
+pub use image::{
+    bump_revision, check_image_with, import_copy, restore_backup_streaming, restore_backup_through,
+};
 #[doc(hidden)]
 pub use lag_watchdog::{LAG_CHECK_MS, LagWatchdog};
 #[doc(hidden)]

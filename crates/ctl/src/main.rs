@@ -12,6 +12,7 @@ mod input;
 mod log;
 mod metrics;
 mod print;
+mod progress;
 mod range;
 mod run;
 mod shell_words;

@@ -27,7 +27,7 @@ pub use received::{
 };
 pub use restore::{
     BACKEND_FILE, InitialMember, RESTORING, RestoreConfig, Restored, backend_path, bump_revision,
-    import_copy, restore_backup, restore_backup_streaming,
+    import_copy, restore_backup, restore_backup_streaming, restore_backup_through,
 };
 pub use row_format::{RowDecoder, RowEncoder, RowSnapshotInfo};
 

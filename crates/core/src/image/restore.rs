@@ -13,7 +13,7 @@ use quorate_wal::{Batch, HardState, SnapshotMark, Wal};
 
 use super::check::{STORAGE_VERSION_KEY, check_rows};
 use super::error::io_error_at;
-use super::import::{finish_import, import_image_with, load_rows};
+use super::import::{BatchPipeline, finish_import, import_image_with, load_rows};
 use super::new_history_marker::mark_new_history;
 use super::row_source::RowSource;
 use super::{ImageError, Import, Sequential};
@@ -96,7 +96,7 @@ pub fn restore_backup(
     disk: &Arc<dyn Disk>,
     restore: &RestoreConfig,
 ) -> Result<Restored, ImageError> {
-    restore_checked(disk, restore, Check::BeforeCopy)
+    restore_checked(disk, restore, Check::BeforeCopy, &mut Sequential)
 }
 
 /// Does the same as [`restore_backup`], but checks only the hash first, and the pages and rows while it copies them. That saves a pass
@@ -109,7 +109,20 @@ pub fn restore_backup_streaming(
     disk: &Arc<dyn Disk>,
     restore: &RestoreConfig,
 ) -> Result<Restored, ImageError> {
-    restore_checked(disk, restore, Check::DuringCopy)
+    restore_backup_through(disk, restore, &mut Sequential)
+}
+
+/// Does the same as [`restore_backup_streaming`], and passes the rows through `pipeline`.
+///
+/// # Errors
+/// Those of [`restore_backup`].
+#[doc(hidden)]
+pub fn restore_backup_through(
+    disk: &Arc<dyn Disk>,
+    restore: &RestoreConfig,
+    pipeline: &mut dyn BatchPipeline,
+) -> Result<Restored, ImageError> {
+    restore_checked(disk, restore, Check::DuringCopy, pipeline)
 }
 
 /// Time at which a restore first checks the pages and rows of its backup.
@@ -123,6 +136,7 @@ fn restore_checked(
     disk: &Arc<dyn Disk>,
     restore: &RestoreConfig,
     check: Check,
+    pipeline: &mut dyn BatchPipeline,
 ) -> Result<Restored, ImageError> {
     let initial_cluster = InitialCluster::from_config(restore)?;
     check_directories(&**disk, restore)?;
@@ -132,7 +146,7 @@ fn restore_checked(
         if check == Check::BeforeCopy {
             check_rows(&*backup, &mut |_| {})?;
         }
-        write_backend(disk, restore, &*backup, &initial_cluster)
+        write_backend(disk, restore, &*backup, &initial_cluster, pipeline)
     });
     // A rejected backup leaves no files behind.
     let revision = written.inspect_err(|_| marker.cancel())?;
@@ -354,6 +368,7 @@ fn write_backend(
     restore: &RestoreConfig,
     backup: &dyn RowSource,
     initial_cluster: &InitialCluster,
+    pipeline: &mut dyn BatchPipeline,
 ) -> Result<Revision, ImageError> {
     let snap_dir = snap_dir(&restore.data_dir);
     make_directory(&**disk, &snap_dir)?;
@@ -376,7 +391,7 @@ fn write_backend(
         with: member_rows(&initial_cluster.members),
         newest: None,
     };
-    let info = load_rows(backup, &backend, &import.without, &mut Sequential)?;
+    let info = load_rows(backup, &backend, &import.without, pipeline)?;
     let mut newest = info.revision;
     if let Some(bump) = restore.bump_revision {
         newest = raise_revision(newest, bump)?;

@@ -8,7 +8,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
-use quorate_core::{ImageError, RestoreConfig, Restored, member_id, restore_backup_streaming};
+use quorate_backend::TableRow;
+use quorate_core::{
+    BatchPipeline, ImageError, RestoreConfig, Restored, humanized, member_id,
+    restore_backup_through,
+};
 use quorate_disk::{Disk, RealDisk};
 use quorate_etcd_data::{Directories, kept_files, link_database, to_etcd};
 use quorate_proto::ClusterId;
@@ -16,6 +20,7 @@ use quorate_proto::ClusterId;
 use super::{check_is_plain, initial_cluster};
 use crate::failure::{Failure, Outcome};
 use crate::log;
+use crate::progress::Progress;
 use crate::run::Invocation;
 use crate::run::data;
 use crate::run::invocation::file_flag;
@@ -87,7 +92,8 @@ fn convert_for_etcd(
 fn run(disk: &Arc<dyn Disk>, restore: &RestoreConfig) -> Result<Restored, Failure> {
     let dirs = [Some(&restore.data_dir), restore.wal_dir.as_ref()];
     let before: Vec<DirContents<'_>> = dirs.into_iter().flatten().map(DirContents::read).collect();
-    restore_backup_streaming(disk, restore).map_err(|error| {
+    let mut copy = ShownCopy::begin(&restore.backup);
+    restore_backup_through(disk, restore, &mut copy).map_err(|error| {
         // After these two errors nothing is removed: the restore has created nothing, and the directory may be in use.
         if !matches!(error, ImageError::NotEmpty(_) | ImageError::WalDirExists(_)) {
             before.iter().for_each(DirContents::remove_new_entries);
@@ -98,6 +104,44 @@ fn run(disk: &Arc<dyn Disk>, restore: &RestoreConfig) -> Result<Restored, Failur
             _ => error.to_string(),
         })
     })
+}
+
+/// The copy of a backup's rows, which shows its progress.
+struct ShownCopy {
+    file_bytes: u64,
+    progress: Progress,
+}
+
+impl ShownCopy {
+    fn begin(backup: &Path) -> Self {
+        let mut progress = Progress::default();
+        progress.show(|| "checking the snapshot".to_owned());
+        Self {
+            file_bytes: fs::metadata(backup).map_or(0, |metadata| metadata.len()),
+            progress,
+        }
+    }
+}
+
+impl BatchPipeline for ShownCopy {
+    fn carry(
+        &mut self,
+        read: &mut (dyn FnMut() -> Result<Option<Vec<TableRow>>, ImageError> + Send),
+        write: &mut dyn FnMut(&[TableRow]) -> Result<(), ImageError>,
+    ) -> Result<(), ImageError> {
+        // The file also has free pages.
+        let total = humanized(self.file_bytes);
+        let mut bytes = 0;
+        while let Some(batch) = read()? {
+            write(&batch)?;
+            for (_, key, value) in &batch {
+                bytes += (key.len() + value.len()) as u64;
+            }
+            let line = || format!("restoring: {} of at most {total}", humanized(bytes));
+            self.progress.show(line);
+        }
+        Ok(())
+    }
 }
 
 /// Content of a directory before the restore.

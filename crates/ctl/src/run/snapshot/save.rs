@@ -7,7 +7,6 @@
 
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use quorate_client::{CallError, Deadline, RetryPolicy, with_deadline};
 use quorate_core::humanized;
@@ -21,17 +20,16 @@ use super::target::Target;
 use crate::failure::{Failure, Outcome, exit_status};
 use crate::go::duration;
 use crate::log;
+use crate::progress::Progress;
 use crate::run::interrupt::Interrupt;
 use crate::run::invocation::Connected;
 use crate::run::{Invocation, retry};
-use crate::terminal::{print, print_error, show_progress};
+use crate::terminal::{print, print_error};
 
 /// Size of a disk sector. The image is a multiple of it, and the hash follows.
 const SECTOR_BYTES: u64 = 512;
 /// Maximum number of times that the backup is requested.
 const REQUESTS_MAX: usize = 5;
-/// Interval at which the progress line is updated.
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Runs `snapshot save`: downloads a snapshot to the given file or stream, and prints a confirmation.
 pub(in crate::run) async fn save(invocation: Invocation) -> Outcome {
@@ -96,7 +94,7 @@ async fn fetch(ctx: &Connected, target: Target, path: &Path) -> Result<String, S
         () = interrupted => Err("context canceled".to_owned()),
         received = download.receive_from_any(ctx, deadline, fetching) => received,
     };
-    download.end_progress();
+    download.progress.end();
     let saved = received.and_then(|endpoint| {
         download.check()?;
         download.target.finish().map(|()| endpoint)
@@ -166,7 +164,7 @@ struct Download {
     hash: ImageHash,
     /// Last received bytes. They may be the hash, so they are only hashed when more bytes follow.
     tail: Vec<u8>,
-    progress_drawn_at: Option<Instant>,
+    progress: Progress,
 }
 
 impl Download {
@@ -177,7 +175,7 @@ impl Download {
             version: String::new(),
             hash: ImageHash::default(),
             tail: Vec::new(),
-            progress_drawn_at: None,
+            progress: Progress::default(),
         }
     }
 
@@ -255,24 +253,10 @@ impl Download {
         Ok(())
     }
 
-    /// Shows the received and the total size, at most once per [`PROGRESS_INTERVAL`].
+    /// Shows the received and the total size.
     fn draw_progress(&mut self, remaining: u64) {
-        let now = Instant::now();
-        let due = self
-            .progress_drawn_at
-            .is_none_or(|drawn| now - drawn >= PROGRESS_INTERVAL);
-        if !due {
-            return;
-        }
-        self.progress_drawn_at = Some(now);
-        let done = humanized(self.size);
-        let total = humanized(self.size + remaining);
-        show_progress(&format!("{done} of {total}"));
-    }
-
-    fn end_progress(&mut self) {
-        if self.progress_drawn_at.take().is_some() {
-            show_progress("");
-        }
+        let [done, total] = [self.size, self.size + remaining];
+        self.progress
+            .show(|| format!("{} of {}", humanized(done), humanized(total)));
     }
 }

@@ -4,6 +4,7 @@ mod file;
 mod write;
 
 use std::ffi::OsStr;
+use std::io::IsTerminal as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
@@ -19,6 +20,7 @@ use self::write::Counts;
 use super::Invocation;
 use super::invocation::{Connected, to_failure};
 use crate::failure::{Failure, Outcome};
+use crate::progress::Progress;
 use crate::terminal::{print, print_error, try_print};
 
 /// Size that a page of an export should have, in bytes, and its most keys.
@@ -52,8 +54,15 @@ pub(super) async fn export(invocation: Invocation) -> Outcome {
     let mut keys = 0;
     let mut leased = 0;
     let mut is_first = true;
+    let mut progress = Progress::default();
     loop {
         let page = read_page(&ctx, &bounded, &mut request).await?;
+        // The line would stand between the keys.
+        if !std::io::stdout().is_terminal() {
+            let done = keys + leased;
+            let total = done + page.count.unsigned_abs();
+            progress.show(|| format!("exporting: {done} of {total} keys"));
+        }
         // Later pages are read at the revision of the first one.
         if request.revision <= 0 {
             request.revision = page.header.unwrap_or_default().revision;
@@ -83,6 +92,7 @@ pub(super) async fn export(invocation: Invocation) -> Outcome {
         let fitting = (page.kvs.len() * PAGE_BYTES / page.encoded_len()).clamp(1, PAGE_KEYS_MAX);
         request.limit = i64::try_from(fitting).unwrap_or(1).min(4 * request.limit);
     }
+    progress.end();
     try_print(Line::End { keys }.to_text().as_bytes())?;
     print_error(&format!(
         "Exported {keys} keys at revision {}. Skipped {leased} with a lease.",
@@ -139,13 +149,22 @@ pub(super) async fn import(invocation: Invocation) -> Outcome {
     }
     reader.rewind()?;
     // The whole file is read once before any write, so that a damaged file changes nothing.
-    while reader.next_key()?.is_some() {}
+    let mut progress = Progress::default();
+    let mut total = 0_u64;
+    while reader.next_key()?.is_some() {
+        total += 1;
+        progress.show(|| format!("checking the file: {total} keys"));
+    }
+    progress.end();
     reader.rewind()?;
     let ctx = invocation.connect().await?;
     let mut counts = Counts::default();
     let mut batch = Vec::new();
     let mut bytes = 0;
+    let mut done = 0_u64;
     while let Some((key, value)) = reader.next_key()? {
+        progress.show(|| format!("importing: {done} of {total} keys"));
+        done += 1;
         // The transaction has the key in a comparison, a put and a read.
         let size = 3 * key.len() + value.len();
         if batch.len() == BATCH_KEYS_MAX || bytes + size > BATCH_BYTES {
@@ -156,6 +175,7 @@ pub(super) async fn import(invocation: Invocation) -> Outcome {
         batch.push((key, value));
     }
     counts.write(&ctx, &batch).await?;
+    progress.end();
     print(
         format!(
             "Wrote {} keys. {} were already up to date.\n",

@@ -8,6 +8,7 @@ use prost::{DecodeError, Message};
 use crate::etcdserverpb::StatusResponse;
 
 const WARNINGS_TAG: u32 = 1001;
+const RELEASE_TAG: u32 = 1002;
 
 /// Request for a [`WarnedStatus`].
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -22,13 +23,15 @@ pub const WITH_WARNINGS: WarningsRequest = WarningsRequest {
     wants_warnings: true,
 };
 
-/// A `StatusResponse` with a further field.
+/// A `StatusResponse` with further fields.
 #[derive(Clone, Debug, Default)]
 pub struct WarnedStatus {
     /// The fields of etcd.
     pub status: StatusResponse,
     /// Conditions that need attention.
     pub warnings: Vec<String>,
+    /// Release of Quorate; empty for etcd, and for releases up to 0.1.5.
+    pub release: String,
 }
 
 impl WarnedStatus {
@@ -44,6 +47,7 @@ impl Message for WarnedStatus {
     fn encode_raw(&self, buf: &mut impl BufMut) {
         self.status.encode_raw(buf);
         string::encode_repeated(WARNINGS_TAG, &self.warnings, buf);
+        string::encode(RELEASE_TAG, &self.release, buf);
     }
 
     fn merge_field(
@@ -55,12 +59,15 @@ impl Message for WarnedStatus {
     ) -> Result<(), DecodeError> {
         match tag {
             WARNINGS_TAG => string::merge_repeated(wire_type, &mut self.warnings, buf, context),
+            RELEASE_TAG => string::merge(wire_type, &mut self.release, buf, context),
             _ => self.status.merge_field(tag, wire_type, buf, context),
         }
     }
 
     fn encoded_len(&self) -> usize {
-        self.status.encoded_len() + string::encoded_len_repeated(WARNINGS_TAG, &self.warnings)
+        self.status.encoded_len()
+            + string::encoded_len_repeated(WARNINGS_TAG, &self.warnings)
+            + string::encoded_len(RELEASE_TAG, &self.release)
     }
 
     fn clear(&mut self) {

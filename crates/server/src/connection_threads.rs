@@ -194,5 +194,8 @@ pub(crate) fn start_connection_threads(
     for (message, traffic, address) in bound_server.announcements {
         tracing::info!(traffic = traffic.name(), address, "{message}");
     }
+    if let Some(url) = crate::insight::console_url(config) {
+        tracing::info!(url, "serving the console");
+    }
     Ok(server)
 }

@@ -22,10 +22,6 @@ pub(crate) fn options(config: &Config, node: &mut Node) -> InsightOptions {
         .iter()
         .map(|url| url.host().to_owned());
     let allowed_hosts = config.host_whitelist.iter().filter(|host| *host != "*");
-    let has_console = config
-        .insight()
-        .has_console
-        .unwrap_or(config.enable_grpc_gateway);
     InsightOptions {
         insight: node.insight().clone(),
         link: Arc::new(Link {
@@ -34,13 +30,28 @@ pub(crate) fn options(config: &Config, node: &mut Node) -> InsightOptions {
         }),
         activity_calls: Arc::new(node.take_activity_calls().into()),
         keeps_statistics: config.extras().keeps_statistics,
-        console: has_console.then(|| ConsoleOptions {
+        console: has_console(config).then(|| ConsoleOptions {
             name: config.name.clone(),
             hosts: advertised_hosts.chain(allowed_hosts.cloned()).collect(),
             allows_edits: config.insight().allows_edits,
             has_cert_auth: config.insight().has_cert_auth,
         }),
     }
+}
+
+fn has_console(config: &Config) -> bool {
+    let has_console = config.insight().has_console;
+    has_console.unwrap_or(config.enable_grpc_gateway)
+}
+
+/// Returns the address of the console, if the member serves it to browsers.
+pub(crate) fn console_url(config: &Config) -> Option<String> {
+    let urls = match &config.listen_client_http_urls[..] {
+        [] => &config.advertise_client_urls,
+        own => own,
+    };
+    let url = urls.iter().find(|url| !url.is_unix())?;
+    has_console(config).then(|| format!("{url}/console/"))
 }
 
 struct Link<F> {

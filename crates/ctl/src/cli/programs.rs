@@ -26,6 +26,10 @@ pub(crate) fn root(program: &str) -> &'static Command {
     }
 }
 
+pub(crate) fn is_quoratectl(chosen: &Chosen) -> bool {
+    chosen.path[0].usage == QUORATECTL.usage
+}
+
 pub(crate) fn is_etcdutl(chosen: &Chosen) -> bool {
     chosen.path[0].usage == ETCDUTL.usage
 }

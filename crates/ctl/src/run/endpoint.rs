@@ -191,7 +191,10 @@ async fn alarms(client: &Client, deadline: Deadline) -> String {
 
 /// Prints the status of each endpoint that responds. Fails afterwards if any did not.
 pub(super) async fn status(invocation: Invocation) -> Outcome {
+    let is_quoratectl = invocation.is_quoratectl();
     let ctx = invocation.connect().await?;
+    let names_releases =
+        is_quoratectl && matches!(ctx.printer.format, Format::Simple | Format::Table);
     let mut answers = Vec::new();
     let mut failed = false;
     for endpoint in endpoints(&ctx).await? {
@@ -205,11 +208,17 @@ pub(super) async fn status(invocation: Invocation) -> Outcome {
             )
             .await
         {
-            Ok(WarnedStatus { status, warnings }) => {
-                // Warnings go to standard error, so that standard output stays as scripts for etcdctl expect it.
-                for warning in warnings {
+            Ok(WarnedStatus {
+                status,
+                warnings,
+                release,
+            }) => {
+                let release =
+                    (names_releases && !release.is_empty()).then(|| format!("Quorate {release}"));
+                // These go to standard error, so that standard output stays as scripts for etcdctl expect it.
+                for line in release.into_iter().chain(warnings) {
                     print_error(&crate::terminal::escape_line(&format!(
-                        "{endpoint}: {warning}"
+                        "{endpoint}: {line}"
                     )));
                 }
                 answers.push(EndpointResult {

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use crate::cli::command_tree::{Action, Chosen};
 use crate::cli::env;
+use crate::cli::programs::is_quoratectl;
 use crate::failure::{Failure, Outcome, exit_status};
 use crate::log;
 use crate::print::Printer;
@@ -45,6 +46,11 @@ impl Invocation {
             flags,
             args,
         }
+    }
+
+    /// Returns false if the program runs under the name of one of etcd's.
+    pub(crate) fn is_quoratectl(&self) -> bool {
+        is_quoratectl(&self.chosen)
     }
 
     /// Reads flags from the environment, selects the output format and creates a client.

@@ -48,7 +48,7 @@ mod watch;
 use quorate_go_std::pflag::{Flags, ParseError};
 
 use crate::cli::command_tree::{Action, Chosen, choose};
-use crate::cli::programs::{is_etcdutl, root};
+use crate::cli::programs::{is_etcdutl, is_quoratectl, root};
 use crate::cli::{completion, help};
 use crate::failure::{Failure, Outcome, exit_status};
 use crate::log;
@@ -69,7 +69,6 @@ pub(crate) fn main(program: &'static str, args: &[Vec<u8>]) -> Outcome {
         print(candidates.as_bytes());
         return Ok(());
     }
-    // `--version` prints Quorate's own release. The command `version` prints etcd's, which scripts expect.
     if args == [b"--version"] {
         print(concat!("quoratectl ", env!("CARGO_PKG_VERSION"), "\n").as_bytes());
         return Ok(());
@@ -101,18 +100,25 @@ pub(crate) fn main(program: &'static str, args: &[Vec<u8>]) -> Outcome {
         Some(Action::Help) => return help_on(program, &positional),
         Some(Action::Options) => help::options(),
         Some(Action::Completion) => completion::script(program, &positional[0]).unwrap_or_default(),
-        Some(Action::Version) => format!(
-            "{} version: {ETCD_VERSION}\nAPI version: {API_VERSION}\n",
-            if is_etcdutl(&chosen) {
-                "etcdutl"
-            } else {
-                "etcdctl"
-            }
-        ),
+        Some(Action::Version) => version(&chosen),
         Some(action) => return run_action(action, Invocation::new(chosen, flags, positional)),
     };
     print(text.as_bytes());
     Ok(())
+}
+
+/// Returns the output of `version`. It begins with the lines of etcd's program, which scripts expect.
+fn version(chosen: &Chosen) -> String {
+    let program = if is_etcdutl(chosen) {
+        "etcdutl"
+    } else {
+        "etcdctl"
+    };
+    let mut text = format!("{program} version: {ETCD_VERSION}\nAPI version: {API_VERSION}\n");
+    if is_quoratectl(chosen) {
+        text += concat!("Quorate release: ", env!("CARGO_PKG_VERSION"), "\n");
+    }
+    text
 }
 
 /// Checks required flags and arguments, in the cases where etcd's programs print the usage after an error. Returns

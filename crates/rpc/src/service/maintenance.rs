@@ -104,7 +104,11 @@ pub(super) fn warned_status_of(context: &Context) -> WarnedStatus {
     if let Some(cause) = view.suspension() {
         warnings.push(format!("{LOST_FILES}: {cause}"));
     }
-    WarnedStatus { status, warnings }
+    WarnedStatus {
+        status,
+        warnings,
+        release: env!("CARGO_PKG_VERSION").to_owned(),
+    }
 }
 
 /// Returns etcd's response to `Status`. Its errors name a missing leader and the active alarms.

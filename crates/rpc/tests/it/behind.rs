@@ -30,7 +30,9 @@ fn lagging_member_reports_its_lag_and_keeps_serving() {
         let status = client
             .call("/etcdserverpb.Maintenance/Status", &WITH_WARNINGS)
             .await;
-        let WarnedStatus { status, warnings } = status.unwrap();
+        let WarnedStatus {
+            status, warnings, ..
+        } = status.unwrap();
         assert!(warnings[0].contains("does not keep up"), "{warnings:?}");
         assert!(status.errors.is_empty(), "{status:?}");
         let metrics = scrape(member.addr).await;

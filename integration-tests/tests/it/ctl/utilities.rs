@@ -5,7 +5,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::Command;
 use std::time::Duration;
 
-use quorate_integration_tests::free_port;
+use quorate_integration_tests::{Ctl, free_port};
 use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
 
 use super::program::{Program, assert_ends};
@@ -162,6 +162,51 @@ fn top_in_a_terminal_keeps_a_name_on_its_line_and_ends_with_q() {
     let end = wait(&mut top, Duration::from_secs(30));
     let is_escaped = summary.contains(r"leader a\nb, term");
     assert_eq!((is_escaped, &*end), (true, "exit 0"), "{summary}");
+}
+
+#[test]
+fn long_commands_show_their_progress_on_a_terminal() {
+    let (setup, _server) = start_member(&[]);
+    let ctl = Program::new("quoratectl");
+    ctl.ok(&format!("put /a 1 --endpoints {}", setup.endpoint()));
+    let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
+    for (line, progress) in [
+        ("snapshot save backup.db", "B of "),
+        ("snapshot restore backup.db", "\x1b[Kchecking the snapshot"),
+        ("export / > keys", "exporting: 0 of 1 keys"),
+        ("import keys", "importing: 0 of 1 keys"),
+    ] {
+        let mut user = File::from(openpt(flags).unwrap());
+        unlockpt(&user).unwrap();
+        let status = Command::new("sh")
+            .args(["-c", &format!("./quoratectl {line}")])
+            .env("ETCDCTL_ENDPOINTS", setup.endpoint())
+            .current_dir(&ctl.dir)
+            .stderr(ioctl_tiocgptpeer(&user, flags).unwrap())
+            .status();
+        assert!(status.unwrap().success(), "{line}");
+        // The end of a terminal is an error.
+        let mut shown = Vec::new();
+        let _ = std::io::Read::read_to_end(&mut user, &mut shown);
+        assert_has(&String::from_utf8_lossy(&shown), &[progress]);
+    }
+}
+
+#[test]
+fn release_is_named_except_under_the_name_of_etcdctl() {
+    let (setup, _server) = start_member(&[]);
+    assert_has(
+        &setup.log(),
+        &[&format!("http://{}/console/", setup.endpoint())],
+    );
+    for (name, is_named) in [("quoratectl", true), ("etcdctl", false)] {
+        for line in ["version", "endpoint status", "endpoint status -w table"] {
+            let program = Program::new(name);
+            let mut ctl = Ctl::of(&program.path);
+            let output = ctl.line(line).flag("--endpoints", setup.endpoint()).run();
+            assert_eq!(output.text().contains("Quorate"), is_named, "{name} {line}");
+        }
+    }
 }
 
 #[test]

@@ -55,6 +55,9 @@ fn deletions_in_many_revisions_are_found_in_the_archive_and_undone() {
         &[": deleted", ": created", "old", "--exact '/a/1'"],
     );
 
+    let unreadable = site.sh("quoratectl history /a/4 --url file:///missing/archive 2>&1");
+    assert_has(&unreadable, &["cannot read the archive", "between"]);
+
     paste_last_command(&mut site, &output);
     assert_eq!(
         site.sh(ALL_KEYS),

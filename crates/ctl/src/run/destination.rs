@@ -1,13 +1,10 @@
 //! The cluster to which a printed `rollback` command writes. For a shadow, that is its source.
 
-use quorate_insight::operator::{ShadowStatusRequest, ShadowStatusResponse};
-use quorate_insight::service::OPERATOR_PATH;
 use quorate_insight::text::quote_word;
-
-use quorate_client::RetryPolicy;
 
 use super::connection_flags::{connection_flags, flags_for_any_endpoint};
 use super::invocation::Connected;
+use super::shadow;
 use crate::cli::ARCHIVE_FLAGS;
 use crate::terminal::escape_line;
 
@@ -25,11 +22,7 @@ pub(super) struct Destination {
 impl Destination {
     /// Asks the endpoint whether it is a shadow. Only root is told that.
     pub(super) async fn find(ctx: &Connected) -> Self {
-        let path = format!("{OPERATOR_PATH}ShadowStatus");
-        let request = ShadowStatusRequest {};
-        let retry = RetryPolicy::NonRepeatable;
-        let call = ctx.client.call(&path, &request, ctx.deadline(), retry);
-        let status: Option<ShadowStatusResponse> = call.await.ok();
+        let status = shadow::ask_status(ctx, ctx.deadline()).await.ok();
         let connection = match &status {
             Some(status) => {
                 let endpoints = quote_word(&escape_line(&status.source_endpoints.join(",")));

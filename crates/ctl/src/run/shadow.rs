@@ -79,7 +79,7 @@ async fn connect(invocation: Invocation) -> Outcome<Connected> {
     invocation.connect().await
 }
 
-async fn ask_status(
+pub(super) async fn ask_status(
     ctx: &Connected,
     deadline: Deadline,
 ) -> Result<ShadowStatusResponse, CallError> {

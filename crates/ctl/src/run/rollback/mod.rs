@@ -81,9 +81,11 @@ async fn run(
         earlier = earlier.select(&selection);
         now = now.select(&selection);
     }
-    let destination = Destination::find(ctx).await;
-    if destination.is_source && !ctx.flags.bool("dry-run") {
-        return Err(refusal_of_shadow(ctx, &selection, &earlier, &destination));
+    if !ctx.flags.bool("dry-run") {
+        let destination = Destination::find(ctx).await;
+        if destination.is_source {
+            return Err(refusal_of_shadow(ctx, &selection, &earlier, &destination));
+        }
     }
     let Earlier { mut old, mut until } = earlier;
     let revision = old.revision();

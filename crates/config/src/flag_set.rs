@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use quorate_log::{Level, Record};
+use quorate_log::{HIDDEN, Level, Record};
 
 use crate::error::Error;
 use crate::feature_gates::FeatureGates;
 use crate::flag::{Flag, Kind, Value};
 use crate::flag_table;
+use crate::go_values::GoDuration;
 use crate::redact;
-use crate::url::Url;
+use crate::url::{Url, url_texts};
 
 /// Value of a flag. `given` is true if it was set.
 #[derive(Clone, Debug, PartialEq)]
@@ -168,6 +169,27 @@ impl FlagSet {
             }
         }
         failure
+    }
+
+    /// Returns each flag that differs from its default as `--name=value`, without passwords and tokens.
+    pub(crate) fn describe_given(&self) -> Vec<String> {
+        let mut names = self.names_where(|setting| setting.given);
+        names.retain(|name| !self.is_default(name));
+        let describe = |name: &'static str| {
+            let text = match self.value(name) {
+                Value::Text(_) if name.ends_with("token") => HIDDEN.to_owned(),
+                Value::Text(text) => text.clone(),
+                Value::Bool(value) => value.to_string(),
+                Value::Int(value) => value.to_string(),
+                Value::Uint(value) => value.to_string(),
+                Value::Duration(ns) => GoDuration::from_nanos(*ns).to_string(),
+                Value::Urls(urls) => url_texts(urls).join(","),
+                Value::List(items) => items.join(","),
+                Value::Gates(gates) => gates.to_string(),
+            };
+            format!("--{name}={}", redact::redact(name, &text))
+        };
+        names.into_iter().map(describe).collect()
     }
 
     /// Returns the sorted names of the flags whose setting is wanted. Leaves out settings that only the file has.

@@ -45,6 +45,28 @@ pub struct InsightOptions {
     pub has_console: Option<bool>,
     pub allows_edits: bool,
     pub has_cert_auth: bool,
+    pub flags: GivenFlags,
+}
+
+/// The flags that were set, without their secrets, for a bug report.
+///
+/// Different flags can have the same meaning, so these take no part in the comparison and the debug output of a configuration.
+#[derive(Clone, Default)]
+#[doc(hidden)]
+pub struct GivenFlags(pub Vec<String>);
+
+impl PartialEq for GivenFlags {
+    fn eq(&self, _other: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for GivenFlags {}
+
+impl std::fmt::Debug for GivenFlags {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("GivenFlags").finish_non_exhaustive()
+    }
 }
 
 impl InsightOptions {
@@ -79,6 +101,7 @@ impl InsightOptions {
             has_console: flags.is_given("console").then(|| flags.bool("console")),
             allows_edits: flags.bool("console-edits"),
             has_cert_auth: flags.bool("console-cert-auth"),
+            flags: GivenFlags(flags.describe_given()),
         })
     }
 }

@@ -76,7 +76,7 @@ pub use initial_cluster::{
     InitialClusterConfig, LOOKUP_TIMEOUT, check_members, parse_members, same_addresses,
 };
 #[doc(hidden)]
-pub use insight::{AuditLevel, InsightOptions};
+pub use insight::{AuditLevel, GivenFlags, InsightOptions};
 pub use load::{Exit, Loaded, load};
 pub use member_config::{COMPACTION_SLEEP_INTERVAL, Config, Keepalive, MetricsLevel};
 #[doc(hidden)]

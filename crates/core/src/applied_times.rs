@@ -118,6 +118,13 @@ impl AppliedTimes {
         (is_certain && time_ms <= self.complete_until_ms).then_some(mark)
     }
 
+    /// Returns the first mark that includes a revision.
+    #[doc(hidden)]
+    pub fn of_revision(&self, revision: i64) -> Option<DatedMark> {
+        let first = self.marks.partition_point(|d| d.mark.revision < revision);
+        self.marks.get(first).copied()
+    }
+
     /// Returns the marks after an index, the oldest first.
     pub fn after(&self, index: u64) -> impl Iterator<Item = TimeMark> {
         self.dated_after(index).map(|dated| dated.mark)

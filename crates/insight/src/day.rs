@@ -83,6 +83,7 @@ fn sample(before: &Reading, now: &Reading) -> Sample {
         bytes: rate(now.traffic.bytes - before.traffic.bytes),
         request_p99: p99("etcd_server_request_duration_seconds"),
         log_sync_p99: p99("etcd_disk_wal_fsync_duration_seconds"),
+        round_trip_p99: p99("etcd_network_peer_round_trip_time_seconds"),
         cpu: rate(
             new.increase(&old, "process_cpu_seconds_total")
                 .unwrap_or(0.0),

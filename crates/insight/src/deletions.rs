@@ -4,6 +4,8 @@
 //! namespace of Kubernetes, a resource outside the namespaces, or else the first segment of the keys.
 //!
 //! The deletion of a namespace or a definition has an exact beginning and end: it is marked as terminating, and its key is deleted.
+mod follower;
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -11,9 +13,14 @@ use prost::Message as _;
 use quorate_kubernetes::{Container, Identity, Registry};
 use quorate_proto::mvccpb::KeyValue;
 
+use crate::operator::{DeletedPrefix, DeletionExtent};
 use crate::selection::Selection;
-use crate::text::{escape_start, is_separator};
+use crate::text::{escape, escape_start, is_separator};
 
+pub use self::follower::{Follower, Moment};
+
+/// Number of keys from which a deletion is large. A deletion of several keys is also large if they are at least half of all keys.
+pub const LARGE_KEYS: usize = 100;
 /// Longest pause within a deletion. A pod has 30 s to end.
 pub const PAUSE_MS_MAX: u64 = 60_000;
 /// Longest deletion of an area. Steady deletions are divided by it.
@@ -40,6 +47,8 @@ pub struct Change {
 /// Deletions that belong together.
 #[derive(Clone, Debug)]
 pub struct Deletion {
+    /// The keys of Kubernetes, as far as it is concerned.
+    pub registry: Registry,
     /// Its first revision.
     pub first_revision: i64,
     /// Its last revision.
@@ -58,7 +67,9 @@ pub struct Deletion {
     pub container: Option<Container>,
     /// False while that is still terminating.
     pub is_finished: bool,
-    /// Number of the deleted keys that are not objects with an owner.
+    /// Number of the deleted keys that existed before it began. A queue deletes few of these.
+    old_keys: u64,
+    /// Number of those that are not objects with an owner.
     unowned_keys: u64,
     /// Length of the beginning of `first_key` that all its keys have.
     common_len: usize,
@@ -87,7 +98,12 @@ enum Area {
 impl Change {
     /// Decodes the stored records of a change, and of the version before it.
     #[must_use]
-    pub fn of_records(revision: i64, record: Bytes, previous: Option<Bytes>, unix_ms: u64) -> Self {
+    pub fn of_records(
+        revision: i64,
+        record: Bytes,
+        previous: Option<Bytes>,
+        unix_ms: Option<u64>,
+    ) -> Self {
         let decode = |record: Bytes| KeyValue::decode(record).unwrap_or_default();
         Self {
             kv: KeyValue {
@@ -95,7 +111,7 @@ impl Change {
                 ..decode(record)
             },
             previous: previous.map(decode),
-            unix_ms: Some(unix_ms),
+            unix_ms,
         }
     }
 
@@ -137,29 +153,39 @@ impl Deletions {
         }
     }
 
-    /// Takes in the next change, in the order of their revisions. Returns the deletions that this has ended.
-    pub fn add(&mut self, change: &Change) -> Vec<Deletion> {
-        if change.is_routine(&self.registry) || !change.is_part_of_deletion() {
-            return Vec::new();
+    /// Takes in the next change, in the order of their revisions. Returns the deletion that this has ended.
+    pub fn add(&mut self, change: &Change) -> Option<Deletion> {
+        self.add_siblings(change, 1)
+    }
+
+    /// Works like [`Self::add`] for a change that stands for `count` changes of keys with the same parent.
+    fn add_siblings(&mut self, change: &Change, count: u64) -> Option<Deletion> {
+        if change.is_routine(&self.registry) {
+            return None;
         }
         let object = self.registry.parse(&change.kv.key);
         let container = object.and_then(|object| object.as_container());
+        if !change.is_part_of_deletion() {
+            // An intact container is not terminating any more.
+            return self.open.remove(&Area::Container(container?));
+        }
         let area = self.area_of(change);
-        let mut ended = Vec::new();
+        let mut ended = None;
         if let Some(open) = self.open.get(&area) {
             let is_another = container.is_some() && change.begins_deletion();
             let is_same_revision = open.last_revision == change.kv.mod_revision;
             if !is_same_revision && (is_another || open.has_ended_at(change)) {
-                ended.extend(self.open.remove(&area));
+                ended = self.open.remove(&area);
             }
         } else if self.open.len() >= OPEN_MAX {
             let oldest = self.open.iter().min_by_key(|(_, open)| open.last_revision);
             let oldest = oldest.map(|(area, _)| area.clone());
-            ended.extend(oldest.and_then(|area| self.open.remove(&area)));
+            ended = oldest.and_then(|area| self.open.remove(&area));
         }
         let namespace = object.and_then(|object| object.namespace());
         let open = self.open.entry(area.clone());
-        let deletion = open.or_insert_with(|| Deletion::new(change, namespace.clone()));
+        let new = || Deletion::new(self.registry.clone(), change, namespace.clone());
+        let deletion = open.or_insert_with(new);
         let is_own_container = container.clone().map(Area::Container).as_ref() == Some(&area);
         let began_in_this_revision = deletion.first_revision == change.kv.mod_revision;
         // A range deletion may have a container among its keys, and Kubernetes has no part in that.
@@ -168,7 +194,7 @@ impl Deletions {
             deletion.container = container;
             deletion.is_finished = change.is_deletion();
         }
-        deletion.add(change, namespace.as_ref());
+        deletion.add(change, count, namespace.as_ref());
         self.last = Some((change.kv.mod_revision, area));
         ended
     }
@@ -207,8 +233,9 @@ impl Deletions {
 }
 
 impl Deletion {
-    fn new(change: &Change, namespace: Option<Container>) -> Self {
+    fn new(registry: Registry, change: &Change, namespace: Option<Container>) -> Self {
         Self {
+            registry,
             first_revision: change.kv.mod_revision,
             last_revision: change.kv.mod_revision,
             unix_ms: change.unix_ms,
@@ -217,6 +244,7 @@ impl Deletion {
             keys_by_prefix: BTreeMap::new(),
             container: None,
             is_finished: true,
+            old_keys: 0,
             unowned_keys: 0,
             last_unix_ms: change.unix_ms,
             common_len: change.kv.key.len(),
@@ -226,7 +254,7 @@ impl Deletion {
         }
     }
 
-    fn add(&mut self, change: &Change, namespace: Option<&Container>) {
+    fn add(&mut self, change: &Change, count: u64, namespace: Option<&Container>) {
         let key = &change.kv.key[..];
         self.last_revision = change.kv.mod_revision;
         self.last_unix_ms = change.unix_ms;
@@ -237,15 +265,18 @@ impl Deletion {
         if !change.is_deletion() {
             return;
         }
-        self.keys += 1;
-        let identity = change
-            .previous
-            .as_ref()
-            .and_then(|kv| Identity::of(&kv.value));
-        self.unowned_keys += u64::from(identity.is_none_or(|identity| identity.owners.is_empty()));
+        self.keys += count;
+        let previous = change.previous.as_ref();
+        if previous.is_none_or(|kv| kv.create_revision < self.first_revision) {
+            self.old_keys += count;
+            let identity = previous.and_then(|kv| Identity::of(&kv.value));
+            if identity.is_none_or(|identity| identity.owners.is_empty()) {
+                self.unowned_keys += count;
+            }
+        }
         let prefix = parent_of(&key[..key.len().min(PREFIX_BYTES_MAX)]);
         if self.keys_by_prefix.len() < PREFIXES_MAX || self.keys_by_prefix.contains_key(prefix) {
-            *self.keys_by_prefix.entry(prefix.to_vec()).or_default() += 1;
+            *self.keys_by_prefix.entry(prefix.to_vec()).or_default() += count;
         }
     }
 
@@ -281,6 +312,44 @@ impl Deletion {
         }
     }
 
+    /// Returns its extent without the author, with the prefixes that fit into `bytes_max`.
+    #[must_use]
+    pub fn extent(&self, bytes_max: usize) -> DeletionExtent {
+        let mut prefixes = Vec::new();
+        let mut bytes = 0;
+        for (prefix, &keys) in &self.keys_by_prefix {
+            let prefix = escape(prefix);
+            bytes += prefix.len();
+            if bytes > bytes_max {
+                break;
+            }
+            prefixes.push(DeletedPrefix { prefix, keys });
+        }
+        DeletionExtent {
+            first_revision: self.first_revision,
+            last_revision: self.last_revision,
+            author: String::new(),
+            keys: self.keys,
+            prefixes,
+        }
+    }
+
+    /// Describes its revisions.
+    #[must_use]
+    pub fn revisions(&self) -> String {
+        match (self.first_revision, self.last_revision) {
+            (first, last) if first == last => format!("revision {first}"),
+            (first, last) => format!("revisions {first} to {last}"),
+        }
+    }
+
+    /// Returns true if it deserves an event in a store that has `keys_left`. The work of controllers alone never does.
+    #[must_use]
+    pub fn is_large(&self, keys_left: usize) -> bool {
+        let least = LARGE_KEYS.min(keys_left).max(2) as u64;
+        self.container.is_some() || (self.unowned_keys > 0 && self.old_keys >= least)
+    }
+
     /// Returns a value that is higher if a person is more likely to look for it. Controllers delete owned objects all the time.
     #[must_use]
     pub fn weight(&self) -> (bool, u64, i64) {
@@ -293,9 +362,9 @@ impl Deletion {
 
     /// Returns the smallest selection that has its keys. `within` is the selection whose changes were added.
     #[must_use]
-    pub fn selection(&self, registry: &Registry, within: &Selection) -> Selection {
+    pub fn selection(&self, within: &Selection) -> Selection {
         let container =
-            |container: &Container| Selection::Container(registry.clone(), container.clone());
+            |container: &Container| Selection::Container(self.registry.clone(), container.clone());
         let common = parent_of(&self.first_key[..self.common_len.min(PREFIX_BYTES_MAX)]);
         match (&self.container, &self.namespace, within) {
             (Some(deleted), ..) => container(deleted),
@@ -313,17 +382,37 @@ impl Deletion {
 
     /// Returns the command that undoes it, without the flags that lead to the cluster.
     #[must_use]
-    pub fn undo_command(&self, registry: &Registry, within: &Selection) -> String {
-        let keys = self.selection(registry, within).arguments();
+    pub fn undo_command(&self, within: &Selection) -> String {
+        let keys = self.selection(within).arguments();
         let before = self.first_revision - 1;
         let last = self.last_revision;
-        // Without revisions, the command searches for the beginning of a container's deletion.
-        match self.container.is_none() || (self.is_finished && self.has_beginning) {
-            true => format!(
-                "quoratectl undo {keys} --only-deleted --to-revision {before} --until-revision {last}"
-            ),
-            false => format!("quoratectl undo {keys}"),
+        let revisions = format!("--to-revision {before} --until-revision {last}");
+        if self.container.is_some() && !(self.is_finished && self.has_beginning) {
+            // Without revisions, the command searches for the beginning of a container's deletion.
+            format!("quoratectl undo {keys}")
+        } else if self.first_revision == last {
+            // A transaction is undone as a whole.
+            format!("quoratectl rollback {keys} {revisions}")
+        } else {
+            format!("quoratectl undo {keys} --only-deleted {revisions}")
         }
+    }
+}
+
+impl DeletionExtent {
+    /// Returns a line for each prefix, with its number of keys.
+    #[must_use]
+    pub fn prefix_lines(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        let mut unlisted = self.keys;
+        for DeletedPrefix { prefix, keys } in &self.prefixes {
+            lines.push(format!("{keys:>8}  {prefix}*"));
+            unlisted = unlisted.saturating_sub(*keys);
+        }
+        if unlisted > 0 {
+            lines.push(format!("{unlisted:>8}  under other prefixes"));
+        }
+        lines
     }
 }
 

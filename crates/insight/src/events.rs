@@ -1,12 +1,17 @@
 //! The events that a member has seen, and those of a cluster.
 use std::collections::BTreeMap;
 
+use crate::deletions::Deletion;
 use crate::operator::Event;
+use crate::selection::Selection;
 
 /// Most events of each kind, so that a flood of one pushes out no other.
 const EVENTS_MAX: usize = 128;
 /// Most bytes of a text.
 const TEXT_BYTES_MAX: usize = 400;
+/// Most bytes of the prefixes of a deletion, and of its command.
+const PREFIXES_BYTES_MAX: usize = 1_024;
+const COMMAND_BYTES_MAX: usize = 1_024;
 
 /// Kind of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,25 +28,30 @@ pub enum Kind {
     Member,
     /// The member has replaced its data.
     Repair,
-    /// A client has deleted many keys.
+    /// The cluster has begun with the data of a backup.
+    Restore,
+    /// Many keys were deleted, or a namespace or a definition of Kubernetes.
     Deletion,
     /// A shadow has copied its source again, has stopped following it, or was promoted.
     Shadow,
 }
 
 impl Kind {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::Start,
         Self::Stop,
         Self::Election,
         Self::Alarm,
         Self::Member,
         Self::Repair,
+        Self::Restore,
         Self::Deletion,
         Self::Shadow,
     ];
 
-    fn name(self) -> &'static str {
+    /// Returns its name in an event.
+    #[must_use]
+    pub fn name(self) -> &'static str {
         match self {
             Self::Start => "start",
             Self::Stop => "stop",
@@ -49,6 +59,7 @@ impl Kind {
             Self::Alarm => "alarm",
             Self::Member => "member",
             Self::Repair => "repair",
+            Self::Restore => "restore",
             Self::Deletion => "deletion",
             Self::Shadow => "shadow",
         }
@@ -67,6 +78,23 @@ impl Kind {
             text,
             ..Event::default()
         }
+    }
+}
+
+/// Returns the event of a deletion, without its ID and its author. Its text lacks the subject, which [`merge`] adds.
+#[must_use]
+pub fn of_deletion(deletion: &Deletion, now_ms: u64) -> Event {
+    let all_keys = Selection::Prefix(Vec::new());
+    let mut text = format!("{} in {}", deletion.describe(), deletion.revisions());
+    if deletion.container.is_none() {
+        text += &format!(": {}", deletion.selection(&all_keys).describe());
+    }
+    let command = Some(deletion.undo_command(&all_keys));
+    let command = command.filter(|command| command.len() <= COMMAND_BYTES_MAX);
+    Event {
+        deletion: Some(deletion.extent(PREFIXES_BYTES_MAX)),
+        command: command.unwrap_or_default(),
+        ..Kind::Deletion.event(deletion.unix_ms.unwrap_or(now_ms), text)
     }
 }
 
@@ -103,6 +131,11 @@ impl EventLog {
         true
     }
 
+    /// Returns the event with an ID.
+    pub fn find(&mut self, id: &str) -> Option<&mut Event> {
+        self.0.iter_mut().rfind(|event| event.id == id)
+    }
+
     /// Returns all events.
     #[must_use]
     pub fn all(&self) -> &[Event] {
@@ -119,7 +152,8 @@ impl EventLog {
 }
 
 /// Merges the events of all members into one list, the oldest first. `members` has each member's name with its events.
-/// An event that several have seen appears once, with its earliest time and all their names.
+/// An event that several have seen appears once, with its earliest time and all their names. A deletion appears as far as any member
+/// has seen it, with the author that one of them knows.
 #[must_use]
 pub fn merge(members: impl IntoIterator<Item = (String, Vec<Event>)>) -> Vec<Event> {
     let named = members
@@ -141,18 +175,43 @@ pub fn merge(members: impl IntoIterator<Item = (String, Vec<Event>)>) -> Vec<Eve
         };
         if position == next_position {
             merged.push(event);
+        } else {
+            merged[position].extend_to(event);
         }
         merged[position].members.push(name);
     }
     for event in &mut merged {
         event.members.sort();
+        if let Some(deletion) = &event.deletion {
+            let author = Some(&*deletion.author).filter(|author| !author.is_empty());
+            event.text = format!("{} {}", author.unwrap_or("a client"), event.text);
+        }
     }
     merged
+}
+
+impl Event {
+    /// Takes over the extent of its deletion from another record of it, if that reaches further, and its author.
+    pub fn extend_to(&mut self, other: Self) {
+        let (Some(known), Some(mut told)) = (&mut self.deletion, other.deletion) else {
+            return;
+        };
+        if known.author.is_empty() {
+            known.author = std::mem::take(&mut told.author);
+        }
+        if told.last_revision > known.last_revision {
+            told.author = std::mem::take(&mut known.author);
+            *known = told;
+            self.text = other.text;
+            self.command = other.command;
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::operator::DeletionExtent;
 
     #[test]
     fn flood_of_one_kind_pushes_out_no_other() {
@@ -164,6 +223,24 @@ mod tests {
         let all = log.all();
         assert_eq!((all.len(), all[1].unix_ms), (129, 872));
         assert!(log.has_open_run() && all[0].text.len() == 403);
+    }
+
+    #[test]
+    fn deletion_has_the_author_of_one_member_and_the_extent_of_another() {
+        let seen = |author: &str, revision| Event {
+            id: "deletion 5".to_owned(),
+            deletion: Some(DeletionExtent {
+                author: author.to_owned(),
+                last_revision: revision,
+                ..DeletionExtent::default()
+            }),
+            command: format!("until {revision}"),
+            ..Kind::Deletion.event(7, format!("deleted up to {revision}"))
+        };
+        let views = [seen("", 8), seen("alice", 6), seen("", 9)];
+        let all = merge(views.map(|event| (String::new(), vec![event])));
+        let found = Vec::from_iter(all.iter().map(|e| (&*e.text, &*e.command)));
+        assert_eq!(found, [("alice deleted up to 9", "until 9")]);
     }
 
     #[test]

@@ -29,6 +29,8 @@ pub struct Insight {
     pub events: Mutex<EventLog>,
     /// Lines that wait for the audit log, if there is one.
     pub audit: Option<AuditLog>,
+    /// The flags that the member was given, without their secrets.
+    pub flags: Vec<String>,
 }
 
 impl Insight {
@@ -44,6 +46,7 @@ impl Insight {
             day: Mutex::default(),
             events: Mutex::default(),
             audit,
+            flags: Vec::new(),
         }
     }
 
@@ -74,7 +77,7 @@ mod tests {
     use super::*;
     use crate::day::{Reading, SAMPLE_MS};
     use crate::events::Kind::{Alarm, Deletion, Election, Member, Repair, Start, Stop};
-    use crate::operator::Event;
+    use crate::operator::{DeletedPrefix, DeletionExtent, Event};
     use crate::traffic::{Client, Counts};
 
     /// The JSON of a record is larger than the record, because it names each field.
@@ -89,8 +92,18 @@ mod tests {
                 ..Reading::default()
             });
             for kind in [Start, Stop, Election, Alarm, Member, Repair, Deletion] {
+                let prefix = DeletedPrefix {
+                    prefix: long[..32].to_owned(),
+                    keys: u64::MAX,
+                };
+                let extent = DeletionExtent {
+                    author: long[..300].to_owned(),
+                    prefixes: vec![prefix; 32],
+                    ..DeletionExtent::default()
+                };
                 insight.events.lock().add(Event {
-                    command: long[..if kind == Deletion { 640 } else { 0 }].to_owned(),
+                    command: long[..if kind == Deletion { 1_024 } else { 0 }].to_owned(),
+                    deletion: (kind == Deletion).then_some(extent),
                     ..kind.event(unix_ms, long.clone())
                 });
             }

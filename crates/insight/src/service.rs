@@ -63,6 +63,18 @@ pub struct Author {
     pub method: String,
 }
 
+impl Author {
+    /// Describes its client, unless it is the server's own work.
+    #[must_use]
+    pub fn client(&self) -> Option<String> {
+        match (&*self.user, &*self.address) {
+            (_, "") => None,
+            ("", address) => Some(format!("a client at {address}")),
+            (user, address) => Some(format!("{user} at {address}")),
+        }
+    }
+}
+
 impl From<&quorate_core::Author> for Author {
     fn from(author: &quorate_core::Author) -> Self {
         Self {
@@ -146,6 +158,8 @@ pub struct MemberActivity {
     pub newest_unix_ms: Option<u64>,
     /// Its prefixes that are at a limit, or that its guard has named.
     pub limits: Vec<Limited>,
+    /// The flags that it was given, without their secrets.
+    pub flags: Vec<String>,
 }
 
 /// Asks for the versions of a key, the newest first.

@@ -7,6 +7,8 @@ use crate::compressed;
 use crate::object::bytes_field;
 use crate::wire::{Fields, Value};
 
+const PROTOBUF_MAGIC: &[u8] = b"k8s\0";
+
 /// The part of an object's metadata that controllers go by.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Identity {
@@ -40,7 +42,7 @@ impl Identity {
     /// Reads the identity in a stored value. Returns `None` if that is no object, or is encrypted.
     pub fn of(value: &[u8]) -> Option<Self> {
         let plain = compressed::plain(value)?;
-        let identity = match plain.strip_prefix(b"k8s\0") {
+        let identity = match plain.strip_prefix(PROTOBUF_MAGIC) {
             Some(envelope) => Self::from_protobuf(envelope)?,
             None => Self::from_json(&plain)?,
         };
@@ -78,5 +80,10 @@ impl Identity {
 
 /// Returns true if a stored value is an object whose deletion has begun.
 pub fn is_terminating(value: &[u8]) -> bool {
-    Identity::of(value).is_some_and(|identity| identity.is_terminating)
+    // A member asks this of most values that it stores, and parsing JSON takes far longer than a search.
+    let is_candidate = match value {
+        [b'{', ..] => memchr::memmem::find(value, b"deletionTimestamp").is_some(),
+        _ => value.starts_with(PROTOBUF_MAGIC) || value.starts_with(compressed::MAGIC),
+    };
+    is_candidate && Identity::of(value).is_some_and(|identity| identity.is_terminating)
 }

@@ -7,9 +7,13 @@ pub(crate) const NAMESPACES: &str = "namespaces";
 pub(crate) const DEFINITIONS: &str = "apiextensions.k8s.io/customresourcedefinitions";
 pub(crate) const SERVICES: &str = "services/specs";
 const EVENTS: &str = "events";
+/// A namespace that each API server creates, and that nobody can delete.
+const PERMANENT_NAMESPACE: &str = "kube-system";
+/// Most segments of an object's key after the prefix.
+const OBJECT_SEGMENTS_MAX: usize = 4;
 
 /// The keys of one API server.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Registry {
     /// **Invariant:** it begins and ends with a slash.
     prefix: String,
@@ -49,6 +53,19 @@ impl Registry {
             inner => format!("/{inner}/"),
         };
         Self { prefix }
+    }
+
+    /// Finds the registry that has a key, if there is one. `exists` tells whether the store has another key.
+    pub fn of_key(key: &[u8], exists: impl Fn(&[u8]) -> bool) -> Option<Self> {
+        let path = str::from_utf8(key)
+            .ok()
+            .filter(|path| path.starts_with('/'))?;
+        let slashes = path.rmatch_indices('/').take(OBJECT_SEGMENTS_MAX).skip(1);
+        let prefixes = slashes.map(|(slash, _)| &path[..=slash]);
+        let permanent = Container::Namespace(PERMANENT_NAMESPACE.to_owned());
+        prefixes
+            .map(Self::new)
+            .find(|registry| exists(registry.key_of(&permanent).as_bytes()))
     }
 
     /// Returns the prefix of all its keys.
@@ -211,6 +228,17 @@ mod tests {
                     .filter(|(other, _)| key < other && *other < next);
                 assert!(!skipped.any(|(_, marks)| marks.contains(mark)));
             }
+        }
+    }
+
+    #[test]
+    fn registry_of_a_key_is_found_by_its_permanent_namespace() {
+        let exists = |key: &[u8]| key == b"/tenants/a/namespaces/kube-system";
+        let find = |key: &str| Registry::of_key(key.as_bytes(), exists);
+        for path in ["namespaces/shop", "pods/shop/p", "a.io/widgets/shop/w"] {
+            let found = find(&format!("/tenants/a/{path}"));
+            assert_eq!(found, Some(Registry::new("/tenants/a")));
+            assert_eq!(find(&format!("/tenants/b/{path}")), None);
         }
     }
 

@@ -36,9 +36,11 @@ fn deletions_of(script: &str) -> Vec<String> {
     all.extend(deletions.take_if(|_| true));
     all.sort_by_key(|deletion| deletion.first_revision);
     let describe = |deletion: &Deletion| {
-        let command = deletion.undo_command(&Registry::default(), &Selection::Prefix(Vec::new()));
+        let command = deletion.undo_command(&Selection::Prefix(Vec::new()));
         let command = command.replace("quoratectl undo ", "");
-        let command = command.replace("--only-deleted --to-revision", "from");
+        let command = command.replace("quoratectl rollback ", "");
+        let command = command.replace("--only-deleted ", "");
+        let command = command.replace("--to-revision", "from");
         format!(
             "{}: {}",
             deletion.keys,
@@ -135,4 +137,50 @@ fn namespace_whose_mark_is_out_of_sight_gets_no_revisions() {
         7 0 del /registry/pods/shop/p
         8 1 end /registry/namespaces/shop";
     assert_eq!(deletions_of(script), ["2: --namespace 'shop'"]);
+}
+
+#[test]
+fn namespace_that_was_brought_back_while_terminating_takes_no_later_deletions() {
+    let script = "
+        2 0 mark /registry/namespaces/shop
+        3 1 del /registry/secrets/shop/s
+        4 500 put /registry/namespaces/shop
+        5 900 del /registry/pods/shop/later";
+    let expected = [
+        "1: --namespace 'shop'",
+        "1: --exact '/registry/pods/shop/later' from 4 to 5",
+    ];
+    assert_eq!(deletions_of(script), expected);
+}
+
+#[test]
+fn queues_and_controllers_make_no_large_deletion() {
+    let owned = r#"{"metadata":{"uid":"u","ownerReferences":[{"uid":"o"}]}}"#;
+    let is_large = |previous_of: &dyn Fn(i64) -> (i64, &'static str)| {
+        let mut deletions = Deletions::default();
+        for revision in 1_000..1_200 {
+            let (create_revision, value) = previous_of(revision);
+            let kv = KeyValue {
+                key: format!("/registry/pods/shop/{revision}").into(),
+                mod_revision: revision,
+                ..KeyValue::default()
+            };
+            let previous = KeyValue {
+                create_revision,
+                value: value.into(),
+                ..KeyValue::default()
+            };
+            deletions.add(&Change {
+                kv,
+                previous: Some(previous),
+                unix_ms: Some(0),
+            });
+        }
+        deletions.open().any(|deletion| deletion.is_large(5_000))
+    };
+    assert!(is_large(&|_| (5, INTACT)));
+    assert!(!is_large(&|revision| (revision - 10, INTACT)));
+    assert!(!is_large(&|_| (5, owned)));
+    let with_owner = |revision| (5, if revision == 1_000 { INTACT } else { owned });
+    assert!(is_large(&with_owner));
 }

@@ -20,12 +20,12 @@ pub struct EventsResponse {
 }
 #[derive(serde::Serialize, serde::Deserialize)]
 #[serde(default)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Event {
     /// Time in milliseconds since 1970, by the clock of the first member that has seen it.
     #[prost(uint64, tag = "1")]
     pub unix_ms: u64,
-    /// One of start, stop, election, alarm, member, repair, deletion and shadow. Later releases may add others.
+    /// One of start, stop, election, alarm, member, repair, restore, deletion and shadow. Later releases may add others.
     #[prost(string, tag = "2")]
     pub kind: ::prost::alloc::string::String,
     /// A sentence for people. Its words may change.
@@ -40,6 +40,38 @@ pub struct Event {
     /// Name that all members give to it; empty if only one can see it.
     #[prost(string, tag = "6")]
     pub id: ::prost::alloc::string::String,
+    /// Extent of a deletion, unless an earlier release has recorded it.
+    #[prost(message, optional, tag = "7")]
+    pub deletion: ::core::option::Option<DeletionExtent>,
+}
+#[derive(serde::Serialize, serde::Deserialize)]
+#[serde(default)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DeletionExtent {
+    #[prost(int64, tag = "1")]
+    pub first_revision: i64,
+    /// It rises while the deletion goes on.
+    #[prost(int64, tag = "2")]
+    pub last_revision: i64,
+    /// User and address of the client that has begun it, if a member knows them.
+    #[prost(string, tag = "3")]
+    pub author: ::prost::alloc::string::String,
+    /// Number of the deleted keys.
+    #[prost(uint64, tag = "4")]
+    pub keys: u64,
+    /// Those numbers by prefix. If there are many prefixes, some are missing.
+    #[prost(message, repeated, tag = "5")]
+    pub prefixes: ::prost::alloc::vec::Vec<DeletedPrefix>,
+}
+#[derive(serde::Serialize, serde::Deserialize)]
+#[serde(default)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeletedPrefix {
+    /// Backslashes are doubled, and unprintable bytes appear as \xNN.
+    #[prost(string, tag = "1")]
+    pub prefix: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub keys: u64,
 }
 #[derive(serde::Serialize, serde::Deserialize)]
 #[serde(default)]
@@ -96,6 +128,9 @@ pub struct Sample {
     /// Size of the database without its free pages.
     #[prost(float, tag = "9")]
     pub database_bytes: f32,
+    /// Like the other percentiles, for the round trips to its peers.
+    #[prost(float, tag = "10")]
+    pub round_trip_p99: f32,
 }
 #[derive(serde::Serialize, serde::Deserialize)]
 #[serde(default)]
@@ -163,6 +198,9 @@ pub struct DeletedKey {
     /// Revision of the deletion.
     #[prost(int64, tag = "2")]
     pub revision: i64,
+    /// Its approximate time in milliseconds since 1970; 0 if the member does not know it.
+    #[prost(uint64, tag = "3")]
+    pub unix_ms: u64,
 }
 #[derive(serde::Serialize, serde::Deserialize)]
 #[serde(default)]

@@ -70,6 +70,9 @@ pub(super) fn start<R: ReplySink + Send + 'static>(
     );
     let peer_threads = PeerThreads::start(options.processors).map_err(StartError::Thread)?;
     let (insight, activity_calls) = SharedInsight::new(config, &dir.disk, dir.is_forced);
+    if let Some(lineage) = member.lineage().filter(|_| !is_shadow) {
+        insight.note_restore(lineage);
+    }
     let peers = peer_startup::start(peer_startup::StartArgs {
         config,
         disk: &dir.disk,

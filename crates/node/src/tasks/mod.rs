@@ -95,6 +95,8 @@ pub(crate) const HASH_CHECK: Task = on_demand("hash-check");
 pub(crate) const COMPACT_HASH_CHECK: Task = on_demand("compact-hash-check");
 /// Stores `member/history`.
 pub(crate) const HISTORY_FILE: Task = on_demand("history-file");
+/// Turns large deletions into events. It runs more often while this member's clients delete keys.
+pub(crate) const DELETIONS: Periodic = every(1_000, "deletions");
 /// Stores `member/events.json`.
 pub(crate) const EVENTS_FILE: Task = on_demand("events-file");
 

@@ -238,6 +238,9 @@ fn du_and_history_work_against_etcd() {
         &ctl(&endpoint, "slow"),
         &["requires a member running this release", "exit 1"],
     );
+    assert_eq!(ctl(&endpoint, "events"), ctl(&endpoint, "slow"));
+    assert_eq!(ctl(&endpoint, "ls /"), "/a/\nexit 0");
+    assert_eq!(ctl(&endpoint, "ls /a/").lines().count(), 21);
 }
 
 #[test]

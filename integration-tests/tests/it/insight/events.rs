@@ -2,14 +2,15 @@
 
 use std::fs;
 
-use quorate_integration_tests::ctl;
 use quorate_integration_tests::polling::wait_for;
+use quorate_integration_tests::{Binary, Ctl, ServerSetup, ctl};
 use serde_json::json;
 
+use super::undo::{delete, keys, paste, put, txn};
 use super::{base64, enable_auth, gateway, run};
 use crate::assertions::assert_has;
 use crate::healing::site::{ALL, Site};
-use crate::launch::start_member;
+use crate::launch::{new_member, quorate, start_member};
 use crate::machine::share_machine;
 
 #[test]
@@ -20,6 +21,7 @@ fn events_of_a_cluster_appear_once_and_outlast_a_crash_of_all() {
     let add = "member add spare --learner --peer-urls=http://127.0.0.1:1";
     wait_for("exit 0", || site.ctl(0, add));
     assert_has(&site.ctl(1, "del --prefix /a/"), &["2\nexit 0"]);
+    wait_for("deleted 2 keys", || site.ctl(1, "events"));
     wait_for("space exceeded", || {
         site.ctl(2, &format!("put big {}", "x".repeat(100_000)))
     });
@@ -59,6 +61,172 @@ fn events_of_a_cluster_appear_once_and_outlast_a_crash_of_all() {
         &["revision 2", "may be stale", "exit 1"],
     );
     assert_has(&site.ctl(2, "du"), &["Writes are refused", "may be stale"]);
+}
+
+/// Waits for an event, and returns all events and the last command among them.
+fn event_and_command(endpoint: &str, part: &str) -> (String, String) {
+    wait_for(part, || ctl(endpoint, "events"));
+    let events = ctl(endpoint, "events");
+    let (_, command) = events.rsplit_once("to undo it: ").unwrap();
+    let command = command.lines().next().unwrap().to_owned();
+    (events, command)
+}
+
+fn job(number: usize) -> String {
+    format!("/app/{}/{number}", ["jobs", "users"][number % 2])
+}
+
+#[test]
+fn deletions_in_many_revisions_are_one_event_and_routine_ones_are_none() {
+    let _turn = share_machine();
+    let site = Site::with_data(&[]);
+    let endpoint = site.endpoint(0);
+    txn(&endpoint, (0..120).map(|number| put(job(number))));
+    txn(
+        &endpoint,
+        (0..120).map(|number| put(format!("/registry/events/a/{number}"))),
+    );
+    txn(
+        &endpoint,
+        (0..120).map(|number| put(format!("/other/{number}"))),
+    );
+    gateway(&endpoint, "lease/grant", "", &json!({"ID": 7, "TTL": 600}));
+    let leased = |number| json!({"request_put": {"key": base64(format!("/app/locks/{number}")), "lease": 7}});
+    txn(&endpoint, (0..120).map(leased));
+    gateway(&endpoint, "lease/revoke", "", &json!({"ID": 7}));
+    for number in 0..120 {
+        let queued = format!("/queue/{number}");
+        txn(&endpoint, [put(&queued)]);
+        txn(&endpoint, [delete(queued, "")]);
+        txn(
+            &endpoint,
+            [delete(format!("/registry/events/a/{number}"), "")],
+        );
+    }
+    let mut expected = keys(&endpoint);
+    for number in 0..120 {
+        txn(&site.endpoint(number % 3), [delete(job(number), "")]);
+    }
+    txn(&endpoint, [put("/app/later")]);
+    expected.insert(base64("/app/later"));
+
+    let (events, command) = event_and_command(&site.endpoint(2), "deleted 120 keys in revisions");
+    assert_eq!(events.matches("  deletion  ").count(), 1, "{events}");
+    assert_has(
+        &events,
+        &[
+            "a client at 127.0.0.1:",
+            "60  /app/jobs/*",
+            "60  /app/users/*",
+        ],
+    );
+    paste(&endpoint, &command);
+    assert_eq!(keys(&endpoint), expected);
+}
+
+#[test]
+fn range_of_keys_with_several_leases_is_an_event() {
+    let (setup, _server) = start_member(&[]);
+    let endpoint = setup.endpoint();
+    for id in [7, 8] {
+        gateway(&endpoint, "lease/grant", "", &json!({"ID": id, "TTL": 600}));
+        run(&endpoint, &[&format!("put /services/{id} v --lease {id}")]);
+    }
+    run(&endpoint, &["del --prefix /services/"]);
+    event_and_command(&endpoint, "deleted 2 keys in revision 4: /services/*");
+}
+
+#[test]
+fn namespace_under_any_prefix_is_one_event_from_its_mark_on() {
+    let (setup, _server) = start_member(&[]);
+    let endpoint = setup.endpoint();
+    let intact = r#"{"metadata":{"uid":"u"}}"#;
+    let terminating = r#"{"metadata":{"uid":"u","deletionTimestamp":"t"}}"#;
+    for path in [
+        "namespaces/kube-system",
+        "namespaces/shop",
+        "secrets/shop/s",
+    ] {
+        run(&endpoint, &[&format!("put /k8s/{path} {intact}")]);
+    }
+    let expected = keys(&endpoint);
+    run(
+        &endpoint,
+        &[
+            &format!("put /k8s/namespaces/shop {terminating}"),
+            "del /k8s/secrets/shop/s",
+        ],
+    );
+    let (_, command) =
+        event_and_command(&endpoint, "began to delete the namespace shop, with 1 keys");
+    assert_has(
+        &command,
+        &["undo --namespace 'shop' --etcd-prefix '/k8s/' --endpoints"],
+    );
+    run(&endpoint, &["del /k8s/namespaces/shop"]);
+    let (events, command) = event_and_command(
+        &endpoint,
+        "deleted the namespace shop, with 2 keys in revisions 5 to 7",
+    );
+    assert_eq!(events.matches("  deletion  ").count(), 1, "{events}");
+    paste(&endpoint, &command);
+    assert_eq!(keys(&endpoint), expected);
+    assert_has(&ctl(&endpoint, "get /k8s/namespaces/shop"), &[intact]);
+}
+
+fn undo_through_a_shadow(binary: &Binary) {
+    let _turn = share_machine();
+    let source = ServerSetup::new(binary).unwrap();
+    let _source = source.start().unwrap();
+    let endpoint = source.endpoint();
+    txn(&endpoint, (0..120).map(|number| put(job(number))));
+    let (shadow, _shadow) = start_member(&[&format!("--shadow-of={endpoint}")]);
+    let expected = keys(&endpoint);
+    for number in 0..120 {
+        txn(&endpoint, [delete(job(number), "")]);
+    }
+    let (events, command) = event_and_command(&shadow.endpoint(), "deleted 120 keys");
+    assert_has(&events, &["need your credentials"]);
+    assert_has(&shadow.log(), &["a large deletion has begun"]);
+    paste(&shadow.endpoint(), &command);
+    assert_eq!(keys(&endpoint), expected);
+}
+
+#[test]
+fn event_of_a_shadow_has_the_command_for_its_source() {
+    undo_through_a_shadow(&quorate());
+}
+
+#[test]
+#[ignore = "needs a real etcd"]
+fn event_of_a_shadow_has_the_command_for_etcd() {
+    undo_through_a_shadow(&Binary::etcd().unwrap());
+}
+
+#[test]
+fn restored_cluster_has_one_event_with_the_revision() {
+    let (original, _original) = start_member(&[]);
+    let dir = tempfile::tempdir().unwrap();
+    let backup = dir.path().join("backup.db");
+    let save = format!("snapshot save {}", backup.display());
+    run(&original.endpoint(), &["put a 1", "put b 2", &save]);
+    assert!(!ctl(&original.endpoint(), "events").contains("restore"));
+    let restored = new_member(&[]);
+    Ctl::offline()
+        .restore(&backup, &restored.data_dir())
+        .flag(
+            "--initial-cluster",
+            format!("default={}", restored.peer_url()),
+        )
+        .flag("--initial-advertise-peer-urls", restored.peer_url())
+        .ok();
+    restored.start().unwrap().terminate().unwrap();
+    let _server = restored.start().unwrap();
+    let events = ctl(&restored.endpoint(), "events");
+    let count = events
+        .matches("restored from a backup, at revision 3")
+        .count();
+    assert_eq!(count, 1, "{events}");
 }
 
 #[test]

@@ -13,7 +13,7 @@ use crate::launch::start_member;
 
 /// Runs a printed command in a shell, and returns its output.
 #[track_caller]
-fn paste(endpoint: &str, command: &str) -> String {
+pub(super) fn paste(endpoint: &str, command: &str) -> String {
     let dir = tempfile::tempdir().unwrap();
     std::os::unix::fs::symlink(quoratectl(), dir.path().join("quoratectl")).unwrap();
     let mut shell = Command::new("/bin/sh");
@@ -31,22 +31,22 @@ fn own_undo(output: &str) -> &str {
     undo.unwrap()
 }
 
-fn txn(endpoint: &str, operations: impl IntoIterator<Item = Value>) -> i64 {
+pub(super) fn txn(endpoint: &str, operations: impl IntoIterator<Item = Value>) -> i64 {
     let body = json!({"success": Vec::from_iter(operations)});
     let response = gateway(endpoint, "kv/txn", "", &body);
     let revision = response["header"]["revision"].as_str();
     revision.unwrap().parse().unwrap()
 }
 
-fn put(key: impl AsRef<[u8]>) -> Value {
+pub(super) fn put(key: impl AsRef<[u8]>) -> Value {
     json!({"request_put": {"key": base64(key)}})
 }
 
-fn delete(key: impl AsRef<[u8]>, end: impl AsRef<[u8]>) -> Value {
+pub(super) fn delete(key: impl AsRef<[u8]>, end: impl AsRef<[u8]>) -> Value {
     json!({"request_delete_range": {"key": base64(key), "range_end": base64(end)}})
 }
 
-fn keys(endpoint: &str) -> BTreeSet<String> {
+pub(super) fn keys(endpoint: &str) -> BTreeSet<String> {
     let all = json!({"key": "AA==", "range_end": "AA=="});
     let response = gateway(endpoint, "kv/range", "", &all);
     let kvs = response["kvs"].as_array().into_iter().flatten();

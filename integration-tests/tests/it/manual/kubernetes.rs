@@ -84,7 +84,12 @@ fn follow_page(site: &mut Site, prefix: &str) {
     site.sh("kubectl delete namespace shop --timeout 120s");
     compact(site);
     site.sh("kubectl create configmap later; kubectl create service clusterip later --tcp 80 --clusterip 10.96.0.77");
-    site.run(&history);
+    let events = site.sh("quoratectl events --endpoints ${SHADOW:-$ETCDCTL_ENDPOINTS}");
+    assert_eq!(events.matches("  deletion  ").count(), 1, "{events}");
+    let command = site.run(&history);
+    let (_, command) = command.rsplit_once("to undo it: ").unwrap();
+    let pods = format!("{PODS}  {prefix}/pods/shop/*");
+    assert_has(&events, &[command.lines().next().unwrap(), &pods]);
     let output = site.run(&undo);
     assert_has(
         &output,

@@ -1,14 +1,17 @@
 //! The command `events`.
 
-use quorate_insight::operator::{Event, EventsRequest, EventsResponse};
+use quorate_insight::operator::{DeletionExtent, Event, EventsRequest, EventsResponse};
 use quorate_insight::query::{Source as _, operate};
+use quorate_insight::text::quote_word;
 
 use super::columns::missing;
 use super::{Remote, limit, print_either};
 use crate::failure::{Failure, Outcome};
 use crate::run::Invocation;
 use crate::run::backup::moment;
-use crate::run::connection_flags::connection_flags;
+use crate::run::destination::{Destination, NEEDS_SOURCE_CREDENTIALS};
+use crate::run::invocation::Connected;
+use crate::run::past::archive_url;
 use crate::terminal::escape_line;
 
 /// Runs `events`: prints the newest events of all members.
@@ -27,12 +30,7 @@ pub(in crate::run) async fn events(invocation: Invocation) -> Outcome {
     let omitted = response.events.len().saturating_sub(limit);
     // The events are sorted oldest first, so this keeps the newest ones.
     response.events.drain(..omitted);
-    for event in &mut response.events {
-        // An event may suggest a command that undoes it, which must reach the same cluster.
-        if !event.command.is_empty() {
-            event.command += &connection_flags(&ctx.flags, &ctx.settings);
-        }
-    }
+    let note = complete_commands(&ctx, &mut response.events).await;
     print_either(&ctx, &response, || {
         let mut text = if response.events.is_empty() {
             "No events in this period.\n".to_owned()
@@ -42,17 +40,44 @@ pub(in crate::run) async fn events(invocation: Invocation) -> Outcome {
             String::new()
         };
         text.extend(response.events.iter().map(describe));
+        text.extend(note.map(|note| format!("{note}\n")));
         text + &missing(&response.missing)
     });
     Ok(())
 }
 
+/// Adds to each command the flags that lead to the cluster and to its archive. Returns a note on them, if they need one.
+async fn complete_commands(ctx: &Connected, events: &mut [Event]) -> Option<&'static str> {
+    let commands = events.iter_mut().map(|event| &mut event.command);
+    let commands = Vec::from_iter(commands.filter(|command| !command.is_empty()));
+    if commands.is_empty() {
+        return None;
+    }
+    let destination = Destination::find(ctx).await;
+    let mut flags = destination.flags;
+    if std::env::var_os("ETCD_BACKUP_URL").is_none()
+        && let Some(url) = archive_url(ctx).await
+    {
+        flags += &format!(" --url {}", quote_word(&url));
+    }
+    for command in commands {
+        *command += &flags;
+    }
+    destination.is_source.then_some(NEEDS_SOURCE_CREDENTIALS)
+}
+
 fn describe(event: &Event) -> String {
     let [kind, text, command] =
         [&event.kind, &event.text, &event.command].map(|text| escape_line(text));
-    let line = format!("{}  {kind:<8}  {text}\n", moment::format(event.unix_ms));
-    match command.is_empty() {
-        true => line,
-        false => format!("{line}    to undo it: {command}\n"),
+    let mut lines = vec![format!(
+        "{}  {kind:<8}  {text}",
+        moment::format(event.unix_ms)
+    )];
+    let prefixes = event.deletion.as_ref().map(DeletionExtent::prefix_lines);
+    let prefixes = prefixes.filter(|lines| lines.len() > 1).unwrap_or_default();
+    lines.extend(prefixes.iter().map(|line| escape_line(line)));
+    if !command.is_empty() {
+        lines.push(format!("    to undo it: {command}"));
     }
+    lines.join("\n") + "\n"
 }

@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use quorate_archive::{BaseName, Checkpoint, Scanned, Target};
+use quorate_archive::{BaseName, Checkpoint, Fault, Scanned, Target};
 use quorate_core::quorate_mvcc::Error;
 use quorate_insight::deletions::Change;
 use quorate_insight::selection::Selection;
@@ -11,6 +11,7 @@ use quorate_proto::etcdserverpb::ResponseHeader;
 use super::Visitor;
 use crate::failure::{Failure, Outcome};
 use crate::run::backup::opened::{Location, Opened, temp_dir};
+use crate::terminal::print_error;
 
 /// The changes to read.
 pub(super) struct Wanted {
@@ -48,6 +49,11 @@ pub(super) async fn read<V: Visitor>(
         };
         let base = chain.bases_backwards().find(precedes);
         let base = base.unwrap_or(chain.first_base);
+        let mut timelines = opened.catalog.timelines.iter();
+        if timelines.any(|catalog| catalog.timeline == chain.timeline && catalog.is_suspect(&base))
+        {
+            print_error(&format!("Warning: the base snapshot {}", Fault::Suspect));
+        }
         let mut visited = Ok(());
         let last_revision = opened.scan(&chain, base, &dir, &mut |scanned| {
             visited = visit_revision(scanned, &wanted, &mut visitor);
@@ -87,7 +93,7 @@ fn visit_revision(
                 revision,
                 record,
                 previous,
-                scanned.time_ms,
+                Some(scanned.time_ms),
             ));
         }
     }

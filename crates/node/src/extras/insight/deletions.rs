@@ -1,180 +1,115 @@
-//! The warning about a large deletion, with the command that undoes it.
-use quorate_core::{Member, OwnRevision, Request};
-use quorate_insight::events::Kind;
-use quorate_insight::text::{escape_start, is_separator, range_text, rollback_command};
-use quorate_insight::traffic::address_text;
-use quorate_proto::etcdserverpb as pb;
-use quorate_proto::etcdserverpb::request_op::Request as Operation;
+//! Turns large deletions into events, away from the raft loop. It reads all revisions, so it works on a shadow too.
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_core::MemberStatus;
+use quorate_insight::deletions::{Deletion, Follower, Moment, PAUSE_MS_MAX};
+use quorate_insight::events::of_deletion;
+use quorate_insight::service::Author;
+use tokio::time::{sleep, timeout};
 
 use super::SharedInsight;
-use super::revisions::deleted_keys;
+use crate::peers::ClusterClient;
 
-/// Number of keys from which a deletion is large. A deletion of several keys is also large if they are at least half of
-/// all keys.
-const LARGE_KEYS: usize = 100;
-/// Most lines in a second.
-const LINES_MAX: u64 = 20;
-/// Most ranges that a line names, and most bytes of each key in it.
-const NAMED_RANGES_MAX: usize = 8;
-const NAMED_BYTES_MAX: usize = 256;
+/// Shortest time between two rounds, so that steady deletions are read in batches.
+const PAUSE: Duration = Duration::from_millis(100);
 
-/// Rate limit of the warnings.
-#[derive(Default)]
-pub(super) struct LargeDeletions {
-    /// The current second since 1970.
-    second: u64,
-    /// Number of large deletions in that second.
-    count_in_second: u64,
-    /// Number of warnings that were skipped since the last one.
-    skipped: u64,
-}
-
-impl LargeDeletions {
-    /// Logs a warning and records an event, both with the command that undoes it, if a client has deleted many keys in
-    /// the revision `own`. Revisions without a client address are ignored.
-    pub(super) fn check(&mut self, insight: &SharedInsight, member: &Member, own: &OwnRevision) {
-        let Some(remote) = own.author.remote else {
-            return;
-        };
-        if own.events.events.len() < 2 {
-            return;
+/// Reads the new revisions in each `period`, and at once after a request of this member has deleted a key.
+pub(crate) async fn record(cluster: ClusterClient, insight: SharedInsight, period: Duration) {
+    // The entries up to the first mark are from before this start.
+    let first_revision = loop {
+        if let Some(mark) = cluster.view.applied_times().after(0).next() {
+            break mark.revision;
         }
-        let count = deleted_keys(own).count();
-        let remaining_keys = || member.stores().kv.reader().keys_total();
-        let is_large = count >= LARGE_KEYS || (count >= 2 && count >= remaining_keys());
-        if !is_large {
-            return;
-        }
-        let Some(skipped) = self.admit((insight.statistics.unix_time_ms)() / 1_000) else {
-            return;
-        };
-        let mut keys = Vec::from_iter(deleted_keys(own));
-        keys.sort_unstable();
-        let revision = own.events.main;
-        let range = ranges_text(own, &keys);
-        let user = escape_start(own.author.user.as_bytes(), NAMED_BYTES_MAX);
-        let remote = address_text(remote);
-        let undo = undo_command(&keys, revision);
-        let who = if user.is_empty() { "a client" } else { &user };
-        let text =
-            format!("{who} at {remote} deleted {count} keys in revision {revision}: {range}");
-        insight
-            .recorder
-            .add(Kind::Deletion, String::new(), text, undo.clone());
-        tracing::warn!(
-            user,
-            remote,
-            range,
-            count,
-            revision,
-            undo,
-            "skipped-lines" = (skipped > 0).then_some(skipped),
-            "a client has deleted many keys"
-        );
-    }
-
-    /// Applies the rate limit to a warning in the Unix time `second`. Returns `None` if it must be skipped, and
-    /// otherwise the number of warnings that were skipped before it.
-    fn admit(&mut self, second: u64) -> Option<u64> {
-        if self.second != second {
-            self.second = second;
-            self.count_in_second = 0;
-        }
-        self.count_in_second += 1;
-        if self.count_in_second > LINES_MAX {
-            self.skipped += 1;
-            return None;
-        }
-        Some(std::mem::take(&mut self.skipped))
-    }
-}
-
-/// Describes what a request has deleted: the revoked lease, or those of its ranges that contain some of the sorted
-/// `keys`.
-fn ranges_text(own: &OwnRevision, keys: &[&[u8]]) -> String {
-    let mut ranges = Vec::new();
-    match own.request() {
-        Some(Request::LeaseRevoke(revoke)) => return format!("lease {:016x}", revoke.id),
-        Some(Request::DeleteRange(range)) => ranges.push(range),
-        Some(Request::Txn(txn)) => collect_ranges(txn, &mut ranges),
-        _ => {}
-    }
-    let had_keys = |range: &&pb::DeleteRangeRequest| {
-        let first_candidate = keys.partition_point(|key| **key < range.key);
-        let Some(key) = keys.get(first_candidate) else {
-            return false;
-        };
-        match &range.range_end[..] {
-            // An empty end means a single key, and a zero byte means no upper bound.
-            [] => **key == range.key,
-            [0] => true,
-            end => *key < end,
-        }
+        sleep(PAUSE).await;
     };
-    // One more than the limit is taken, and replaced by an ellipsis.
-    let named = ranges.iter().filter(had_keys).take(NAMED_RANGES_MAX + 1);
-    let mut named = Vec::from_iter(
-        named.map(|range| range_text(&range.key, &range.range_end, NAMED_BYTES_MAX)),
+    let mut follower = Follower::new(&cluster.live.reader(), first_revision);
+    let mut has_unsaved_growth = false;
+    loop {
+        let is_woken = timeout(period, insight.deleted.notified()).await.is_ok();
+        let mut has_grown = false;
+        let mut has_more = !follower.is_current(&cluster.live.reader());
+        while has_more {
+            let reader = cluster.live.reader().blocking();
+            let view = Arc::clone(&cluster.view);
+            let step = move || {
+                let found = follower.step(&reader, &|revision| moment_of(&view, revision));
+                (follower, found)
+            };
+            let Ok((returned, found)) = cluster.pool.run(step).await else {
+                return;
+            };
+            follower = returned;
+            // The scrub and the reads of clients report a damaged database.
+            for deletion in found.unwrap_or_default() {
+                has_grown |= record_one(&cluster, &insight, &deletion);
+            }
+            has_more = follower.has_more();
+        }
+        // An event that still grows is not written again and again.
+        if has_unsaved_growth && !has_grown {
+            insight.recorder.save_soon();
+        }
+        has_unsaved_growth = has_grown;
+        if is_woken {
+            sleep(PAUSE).await;
+        }
+    }
+}
+
+/// Adds the event of a large deletion, or replaces the one that it has already. Returns true in the second case.
+fn record_one(cluster: &ClusterClient, insight: &SharedInsight, deletion: &Deletion) -> bool {
+    let statistics = &insight.statistics;
+    let first_revision = deletion.first_revision;
+    let id = format!(
+        "{:x} deletion {first_revision}",
+        cluster.view.cluster_id().0
     );
-    if let Some(excess) = named.get_mut(NAMED_RANGES_MAX) {
-        "…".clone_into(excess);
+    let is_large = deletion.is_large(cluster.live.reader().keys_total());
+    let mut event = of_deletion(deletion, (statistics.unix_time_ms)());
+    event.id = id;
+    let mut events = statistics.events.lock();
+    if let Some(known) = events.find(&event.id) {
+        known.extend_to(event);
+        return true;
     }
-    named.join(", ")
+    if !is_large {
+        return false;
+    }
+    if let Some(extent) = &mut event.deletion {
+        let author = statistics
+            .authors
+            .lock()
+            .of(first_revision)
+            .map(Author::from);
+        extent.author = author
+            .and_then(|author| author.client())
+            .unwrap_or_default();
+    }
+    let deletion = event.text.clone();
+    events.add(event);
+    drop(events);
+    insight.recorder.save_soon();
+    tracing::warn!(
+        deletion,
+        "a large deletion has begun; `quoratectl events` shows how to undo it"
+    );
+    false
 }
 
-/// Adds the deletions in both branches of a transaction, and in its nested transactions, to `ranges`.
-fn collect_ranges(txn: pb::TxnRequest, ranges: &mut Vec<pb::DeleteRangeRequest>) {
-    for operation in txn.success.into_iter().chain(txn.failure) {
-        match operation.request {
-            Some(Operation::RequestDeleteRange(range)) => ranges.push(range),
-            Some(Operation::RequestTxn(nested)) => collect_ranges(nested, ranges),
-            _ => {}
-        }
-    }
-}
-
-/// Returns the command that undoes a revision. It is limited to the common prefix of the sorted `keys`, so that it
-/// reads fewer keys.
-fn undo_command(keys: &[&[u8]], revision: i64) -> String {
-    let first = keys.first().copied().unwrap_or_default();
-    let last = keys.last().copied().unwrap_or_default();
-    let common_len = first.iter().zip(last).take_while(|(a, b)| a == b).count();
-    let common = &first[..common_len.min(NAMED_BYTES_MAX)];
-    let prefix = match common.iter().rposition(|byte| is_separator(*byte)) {
-        Some(last_separator) => &common[..=last_separator],
-        None => common,
+/// Returns the time of a revision. A member that has applied it much later cannot tell which deletions belong together.
+fn moment_of(view: &MemberStatus, revision: i64) -> Moment {
+    let times = view.applied_times();
+    let Some(dated) = times.of_revision(revision) else {
+        return Moment::At(times.now_ms());
     };
-    let command = rollback_command(prefix);
-    format!(
-        "{command} --to-revision {} --until-revision {revision}",
-        revision - 1
-    )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn undo_names_one_revision_and_a_prefix_of_all_keys() {
-        for (keys, prefix) in [
-            (["/a/k1", "/a/k2"], "'/a/'"),
-            (["a", "b"], "''"),
-            (["job1", "job2"], "'job'"),
-            (["/a/b/c", "/a/lock"], "'/a/'"),
-        ] {
-            assert_eq!(
-                undo_command(&keys.map(str::as_bytes), 8),
-                format!("quoratectl rollback {prefix} --to-revision 7 --until-revision 8")
-            );
-        }
-    }
-
-    #[test]
-    fn next_line_counts_those_beyond_the_limit() {
-        let mut lines = LargeDeletions::default();
-        let admitted = (0..LINES_MAX + 3).filter_map(|_| lines.admit(7));
-        assert_eq!(admitted.count() as u64, LINES_MAX);
-        assert_eq!(lines.admit(8), Some(3));
+    drop(times);
+    let time_ms = dated.mark.time_ms;
+    if !dated.may_precede(time_ms.saturating_sub(PAUSE_MS_MAX)) {
+        Moment::At(time_ms)
+    } else if view.members().len() > 1 {
+        Moment::Missed
+    } else {
+        Moment::Unknown
     }
 }

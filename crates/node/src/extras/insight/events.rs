@@ -84,17 +84,21 @@ impl Recorder {
     }
 
     /// Adds an event that has just happened. `id` identifies it across members, or is empty; an event with a known `id`
-    /// is ignored. `command` is a command to show with it, such as one that undoes it, or is empty.
-    pub(crate) fn add(&self, kind: Kind, id: String, text: String, command: String) {
+    /// is ignored.
+    pub(crate) fn add(&self, kind: Kind, id: String, text: String) {
         let event = Event {
             id,
-            command,
             ..kind.event((self.insight.unix_time_ms)(), text)
         };
         let is_new = self.insight.events.lock().add(event);
         if is_new {
-            self.changed.notify_one();
+            self.save_soon();
         }
+    }
+
+    /// Has the events written to their file.
+    pub(super) fn save_soon(&self) {
+        self.changed.notify_one();
     }
 
     /// Adds the event for a notice, if it has one. Alarms and membership changes are ignored until the member
@@ -164,7 +168,7 @@ impl Recorder {
             _ => return,
         };
         let id = id.map_or_else(String::new, |id| format!("{cluster:x} {id}"));
-        self.add(kind, id, text, String::new());
+        self.add(kind, id, text);
     }
 
     /// Writes the events at once, and again whenever there are new ones. The pause between writes grows with the file.
@@ -188,7 +192,7 @@ impl Recorder {
                 format!("{name} failed: {}", escape(why.to_string().as_bytes()))
             }
         };
-        self.add(Kind::Stop, String::new(), text, String::new());
+        self.add(Kind::Stop, String::new(), text);
         self.write(true);
     }
 

@@ -10,22 +10,25 @@
 //! - Track each proposal's author, and report it with the resulting revision (`core/src/member/own_revisions.rs`; on `engine`).
 //! - Write that revision's audit line, and remember its author (`node/src/extras/insight/revisions.rs`; on `engine`).
 //! - Turn the member's notices into events (`node/src/extras/insight/events.rs`; on `engine`).
+//! - Join the deletions of all revisions into events (`insight/src/deletions/follower.rs`, `node/src/extras/insight/deletions.rs`; on `jobs`).
 //! - Serve `quorate.Insight` and `quorate.v1.Operator`, and query peers (`rpc/src/service/insight/methods.rs`, `operator.rs`; on `conn`).
 pub(crate) mod audit_writer;
-mod deletions;
+mod deletion_warning;
+pub(crate) mod deletions;
 mod events;
 mod revisions;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_core::{LogEvent, Member};
+use quorate_core::{Lineage, LogEvent, Member, Origin};
 use quorate_disk::PinnedDisk;
 use quorate_insight::Insight;
 use quorate_insight::audit::{AuditLog, Level, Line};
+use quorate_insight::events::Kind;
 use quorate_net::unix_time_ms;
 use quorate_transport::RejectReason;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 
 use self::events::Recorder;
 use crate::config::{AuditLevel, Config};
@@ -43,6 +46,8 @@ pub type ActivityCall = (Bytes, oneshot::Sender<Bytes>);
 pub(crate) struct SharedInsight {
     pub(crate) statistics: Arc<Insight>,
     pub(crate) recorder: Arc<Recorder>,
+    /// Is notified when a request of this member has deleted a key.
+    deleted: Arc<Notify>,
     calls: mpsc::Sender<ActivityCall>,
 }
 
@@ -63,17 +68,31 @@ impl SharedInsight {
                 AuditLevel::Writes => Level::Writes,
                 AuditLevel::All => Level::All,
             });
-        let statistics = Arc::new(Insight::new(unix_time_ms, level.map(AuditLog::new)));
+        let mut statistics = Insight::new(unix_time_ms, level.map(AuditLog::new));
+        statistics.flags.clone_from(&config.insight().flags.0);
+        let statistics = Arc::new(statistics);
         let (calls, receiver) = mpsc::channel(REQUESTS_MAX);
         let recorder = Arc::new(Recorder::open(config, disk, statistics.clone(), is_forced));
         (
             Self {
                 statistics,
                 recorder,
+                deleted: Arc::default(),
                 calls,
             },
             receiver,
         )
+    }
+
+    /// Records that the cluster begins with the data of a backup, if it has such data and has had no leader yet.
+    pub(crate) fn note_restore(&self, lineage: &Lineage) {
+        let is_new = lineage.is_restored() && lineage.branches.is_empty();
+        let Some(Origin { id, revision }) = lineage.origin.filter(|_| is_new) else {
+            return;
+        };
+        let text = format!("the cluster was restored from a backup, at revision {revision}");
+        let id = format!("restore {id:x}");
+        self.recorder.add(Kind::Restore, id, text);
     }
 
     pub(crate) fn handle_records_request(&self, body: &[u8]) -> Result<Bytes, RejectReason> {

@@ -10,7 +10,7 @@ use quorate_insight::traffic::address_text;
 use quorate_mvcc::EventKind;
 
 use super::SharedInsight;
-use super::deletions::LargeDeletions;
+use super::deletion_warning::LargeDeletions;
 use crate::config::Config;
 
 /// Sizes of the ends of the audit log in which its last revision is sought, in bytes.
@@ -68,9 +68,14 @@ impl RevisionLog {
                 log.hurry();
             }
         }
+        let has_deleted = |own: &OwnRevision| deleted_keys(own).next().is_some();
+        let has_deleted = revisions.iter().any(has_deleted);
         for own in revisions.into_iter().filter(|own| !own.is_recovered) {
             self.deletions.check(&self.insight, member, &own);
             statistics.authors.lock().add(own.events.main, own.author);
+        }
+        if has_deleted {
+            self.insight.deleted.notify_one();
         }
     }
 }

@@ -501,12 +501,10 @@ impl Driver {
     }
 
     fn record_event(&self, text: &str) {
-        self.parts.insight.recorder.add(
-            Kind::Shadow,
-            String::new(),
-            escape(text.as_bytes()),
-            String::new(),
-        );
+        self.parts
+            .insight
+            .recorder
+            .add(Kind::Shadow, String::new(), escape(text.as_bytes()));
     }
 }
 

@@ -305,7 +305,7 @@ fn version(
     }
 }
 
-fn marks_of(view: &MemberStatus) -> Vec<DatedMark> {
+pub(super) fn marks_of(view: &MemberStatus) -> Vec<DatedMark> {
     view.applied_times().dated_after(0).collect()
 }
 

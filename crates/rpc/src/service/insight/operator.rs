@@ -13,12 +13,13 @@ use quorate_insight::operator::{
     LastDayResponse, MemberDay,
 };
 use quorate_insight::query::prefix_request;
-use quorate_insight::service::{RECORDS_TOPIC, Records, RecordsRequest};
+use quorate_insight::service::{RECORDS_TOPIC, Records, RecordsRequest, RevisionTimes};
 use quorate_insight::text::member_name;
 use quorate_insight::{Insight, events, select_metrics};
 use quorate_mvcc::{KeyRange, Reader};
 use quorate_proto::{MemberId, etcdserverpb as pb};
 
+use super::methods::marks_of;
 use super::table::rules;
 use super::{MemberError, Observer, reserve};
 use crate::service::context::Context;
@@ -107,12 +108,20 @@ pub(super) async fn deleted_keys(
     let reader = context.reader().blocking();
     let page_start = below_prefix.key.max(request.from.into());
     let range = KeyRange::from_wire(&page_start, &below_prefix.range_end);
-    let list = move || Ok(Message::encode(&find_deleted(&reader, range)).with_permit(permit));
+    let times = RevisionTimes::new(&marks_of(&context.handles.view));
+    let list = move || {
+        let response = find_deleted(&reader, range, &times);
+        Ok(Message::encode(&response).with_permit(permit))
+    };
     context.pool(call).step(list).await
 }
 
 /// Returns the first deleted keys of `range`. If a limit ends the page, `next` is the key at which the next page starts.
-fn find_deleted(reader: &Reader, mut range: KeyRange) -> DeletedKeysResponse {
+fn find_deleted(
+    reader: &Reader,
+    mut range: KeyRange,
+    times: &RevisionTimes,
+) -> DeletedKeysResponse {
     let mut response = DeletedKeysResponse::default();
     let mut bytes = 0;
     for _ in 0..DELETED_STEPS_MAX {
@@ -123,7 +132,12 @@ fn find_deleted(reader: &Reader, mut range: KeyRange) -> DeletedKeysResponse {
                 return response;
             }
             bytes += key.len();
-            response.keys.push(DeletedKey { key, revision });
+            let unix_ms = times.of(revision).unwrap_or(0);
+            response.keys.push(DeletedKey {
+                key,
+                revision,
+                unix_ms,
+            });
         }
         match remaining_range {
             Some(remaining_range) => range = remaining_range,

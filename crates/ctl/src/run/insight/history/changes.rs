@@ -2,7 +2,6 @@
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
-use std::fmt::Write as _;
 
 use quorate_insight::deletions::{Change, Deletion, Deletions};
 use quorate_insight::query;
@@ -66,6 +65,10 @@ struct ShownDeletion {
     keys: u64,
     keys_by_prefix: Vec<(String, u64)>,
     undo: String,
+    #[serde(skip)]
+    revisions: String,
+    #[serde(skip)]
+    prefix_lines: Vec<String>,
 }
 
 /// Reads the changes of the selected keys in a span, and prints them.
@@ -80,7 +83,7 @@ pub(super) async fn show(
         registry: registry.clone(),
         span,
         limit: limit(ctx)?,
-        open: Deletions::new(registry.clone()),
+        open: Deletions::new(registry),
         largest: Vec::new(),
         output: Output::default(),
     };
@@ -90,7 +93,7 @@ pub(super) async fn show(
     output.missing_revisions = reach.missing;
     let destination = Destination::find(ctx).await;
     for deletion in &deletions {
-        let undo = deletion.undo_command(&registry, selection) + &destination.flags;
+        let undo = deletion.undo_command(selection) + &destination.flags;
         let author = author_of(ctx, deletion).await;
         output
             .deletions
@@ -154,7 +157,7 @@ impl Visitor for Collector {
 
 impl Collector {
     /// Takes in deletions that have ended. One that is partly in the span counts as a whole.
-    fn keep_largest(&mut self, ended: Vec<Deletion>) {
+    fn keep_largest(&mut self, ended: impl IntoIterator<Item = Deletion>) {
         for deletion in ended {
             let times = [deletion.unix_ms, deletion.last_unix_ms];
             if times.into_iter().any(|time| self.span.may_contain(time)) {
@@ -237,25 +240,17 @@ impl ShownDeletion {
                 .map(|(prefix, keys)| (escape(prefix), *keys))
                 .collect(),
             undo,
+            revisions: deletion.revisions(),
+            prefix_lines: deletion.extent(usize::MAX).prefix_lines(),
         }
     }
 
     fn paragraph(&self) -> String {
-        let revisions = match (self.first_revision, self.last_revision) {
-            (first, last) if first == last => format!("revision {first}"),
-            (first, last) => format!("revisions {first} to {last}"),
-        };
-        let mut text = format!("{revisions}{}: {}\n", about(self.unix_ms), self.text);
+        let when = about(self.unix_ms);
+        let mut text = format!("{}{when}: {}\n", self.revisions, self.text);
         text.extend(self.author.as_ref().map(author_line));
         if self.keys > 1 {
-            let mut unlisted = self.keys;
-            for (prefix, keys) in &self.keys_by_prefix {
-                let _ = writeln!(text, "{keys:>8}  {prefix}*");
-                unlisted -= keys;
-            }
-            if unlisted > 0 {
-                let _ = writeln!(text, "{unlisted:>8}  under other prefixes");
-            }
+            text.extend(self.prefix_lines.iter().map(|line| format!("{line}\n")));
         }
         text + &format!("to undo it: {}\n", self.undo)
     }

@@ -83,10 +83,6 @@ impl Span {
 }
 
 fn author_line(author: &Author) -> String {
-    let who = match (&*author.user, &*author.address) {
-        (_, "") => "the server".to_owned(),
-        ("", address) => format!("a client at {address}"),
-        (user, address) => format!("{user} at {address}"),
-    };
+    let who = author.client().unwrap_or_else(|| "the server".to_owned());
     format!("by {who}, using {}\n", author.method)
 }

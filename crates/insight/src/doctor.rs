@@ -12,6 +12,7 @@ mod certificates;
 mod examined;
 mod foreign;
 mod hashes;
+mod headline;
 mod latency;
 mod limits;
 mod links;
@@ -21,7 +22,9 @@ mod space;
 mod status;
 mod verdict;
 
+pub use self::backup::AFTER_RESTORE;
 pub use self::examined::Examined;
+pub use self::latency::REFUSED_WRITES;
 pub use self::recommendation::{RESCUE_FILE, Recommendation, Remedy, recommend};
 pub use self::shadow::{SHADOW_LACKS_PASSWORDS, SHADOW_PROVES};
 pub use self::verdict::{Severity, Verdict};
@@ -33,7 +36,7 @@ const SCRUB_AGE_S_MAX: f64 = 7.0 * DAY_S;
 const FOREIGN_REMEDY: &str = "stop the member that does not belong (the logs identify it), but do not delete its data; see \"Lineage checks\" in the manual";
 
 /// Something that needs a person.
-#[derive(Debug, Serialize)]
+#[derive(Clone, Debug, Serialize)]
 pub struct Finding {
     /// Name of the check.
     pub check: &'static str,
@@ -50,7 +53,7 @@ pub struct Finding {
 }
 
 /// Result of all checks.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Report {
     /// Number of voters.
     pub voters: usize,
@@ -66,6 +69,10 @@ pub struct Report {
     has_unknown_roles: bool,
     /// If the only member is a shadow, the sentence that says of what and how old.
     pub shadow: Option<String>,
+    /// The client URLs of that shadow's source, separated by commas.
+    pub shadow_source: Option<String>,
+    /// A sentence that may explain why keys are missing.
+    missing_keys: Option<String>,
     /// Voters that have themselves reported a leader.
     led_voters: BTreeSet<u64>,
     /// Peers that a member ignores, because they hold another history.
@@ -128,6 +135,7 @@ impl Report {
                     report.check_shadow(examined, metrics, now_s);
                     report.check_space(examined, metrics);
                     report.check_latencies(examined, metrics);
+                    report.check_overload(examined, metrics);
                     report.check_watchers(examined, metrics);
                     report.check_healing(examined, metrics, now_s);
                 }
@@ -147,6 +155,7 @@ impl Report {
         report.check_settings(members);
         report.check_limits(members);
         report.check_backup(members, now_s);
+        report.note_empty_cluster(members);
         if has_recommended {
             report.defer_to_recommendation();
         }

@@ -438,10 +438,8 @@ fn corrupt_alarm_names_no_member_without_agreeing_majority() {
     assert_eq!(cluster.running().len(), 2, "nobody stops");
 }
 
-/// D3: if all three members differ from each other, none of them stops, whichever is the leader.
-#[test]
-fn corrupt_alarm_names_no_member_and_none_stops_if_all_differ() {
-    let _machine_share = share_machine();
+/// Returns a cluster whose three members have applied a transaction differently, and the member with the right value.
+pub(crate) fn cluster_in_which_all_differ() -> (Cluster, Place) {
     let mut cluster = start_cluster(&[]);
     let (leader, damaged) = damage_follower(&mut cluster);
     start_damaged(&mut cluster, damaged);
@@ -456,9 +454,17 @@ fn corrupt_alarm_names_no_member_and_none_stops_if_all_differ() {
     eventually("a transaction", || {
         Ok(write_conditionally(&cluster, right)?)
     });
+    (cluster, right)
+}
+
+/// D3: if all three members differ from each other, none of them stops, whichever is the leader.
+#[test]
+fn corrupt_alarm_names_no_member_and_none_stops_if_all_differ() {
+    let _machine_share = share_machine();
+    let (cluster, right) = cluster_in_which_all_differ();
     assert_corrupt_alarm(&cluster, right, 0);
     assert_eq!(cluster.running().len(), 3, "nobody stops");
-    for place in places {
+    for place in cluster.places() {
         assert!(!cluster.log(place).contains(DIVERGED));
     }
 }

@@ -9,10 +9,20 @@ pub(super) const DOCTOR: Command = top_level_command(
     CLUSTER,
     "doctor",
     "Diagnoses cluster problems and suggests the next step",
-    &[Flag::boolean(
-        "hashkv",
-        "also compare HashKV across members (reads all their data)",
-    )],
+    &[
+        Flag::text(
+            "bug-report",
+            "also write the versions, flags, status, events and metrics of all members to this .tar.gz file",
+        ),
+        Flag::boolean(
+            "hashkv",
+            "also compare HashKV across members (reads all their data)",
+        ),
+        Flag::boolean(
+            "key-names",
+            "include the names of keys and prefixes in the bug report",
+        ),
+    ],
     Action::Doctor,
 );
 

@@ -4,6 +4,9 @@ use crate::Metrics;
 
 const LAG_S_MAX: f64 = 60.0;
 const REMEDY: &str = "check the members' logs for backup errors";
+/// Advice for an archive in which several timelines are the newest.
+pub const AFTER_RESTORE: &str = "after a restore this is normal: it ends once a client has put a key, within 15 minutes; \
+    keep the old timeline, which has the only archived copy of the writes that the restore has undone";
 
 impl Report {
     /// Reports the state of the continuous backup: a warning if it is broken or lags, and otherwise a note. The
@@ -78,12 +81,8 @@ impl Report {
                 "the archive contains other timelines, so restoring this cluster needs --timeline {}",
                 labels.concat()
             );
-            self.add(
-                "backup",
-                None,
-                problem,
-                "move the timelines you no longer need out of the archive; `backup list` shows them",
-            );
+            let remedy = format!("{AFTER_RESTORE}; `backup list` shows the timelines");
+            self.add("backup", None, problem, &remedy);
         }
     }
 }

@@ -26,11 +26,16 @@ impl Report {
     /// Returns the report for endpoints that have all failed with these errors.
     #[must_use]
     pub fn of_no_member(errors: &[String]) -> Self {
-        let errors = errors.join("; ");
+        let text = errors.join("; ");
         let mut failures = HANDSHAKE_FAILURES.into_iter();
-        let failure = failures.find(|(words, ..)| words.iter().any(|word| errors.contains(word)));
+        let failure = failures.find(|(words, ..)| words.iter().any(|word| text.contains(word)));
         let (check, cause, remedy) = match failure {
             Some((_, cause, remedy)) => ("certificate", cause, remedy),
+            None if errors.iter().all(|error| error.contains("lookup ")) && !errors.is_empty() => (
+                "endpoint",
+                "The names of the endpoints cannot be resolved.",
+                "check the names, and the name servers in /etc/resolv.conf",
+            ),
             None => (
                 "member",
                 "No member is available at these endpoints.",
@@ -39,7 +44,7 @@ impl Report {
         };
         let mut report = Self::default();
         report
-            .add(check, None, format!("{cause} {errors}"), remedy)
+            .add(check, None, format!("{cause} {text}"), remedy)
             .critical();
         report
     }

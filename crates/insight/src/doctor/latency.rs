@@ -1,7 +1,10 @@
-//! The checks of slow disks, links and watchers.
+//! The checks of slow disks, links and watchers, and of overload.
 
 use super::{Examined, Report};
 use crate::Metrics;
+
+/// Counter of the writes that have failed with "too many requests".
+pub const REFUSED_WRITES: &str = "quorate_refused_writes_total";
 
 /// Histograms with the bound in seconds below which 99 % of their observations should lie, their check, and what they measure.
 const LATENCIES: [(&str, f64, &str, &str); 2] = [
@@ -32,6 +35,20 @@ impl Report {
                 format!("a watcher has been behind for {lag_s} s, so its client has stale data");
             let remedy = "find the lagging watcher, and check whether its client reads its events";
             self.add("watch", Some(examined), problem, remedy)
+                .run("top clients");
+        }
+    }
+
+    /// Warns if the member has recently rejected writes that would have waited too long.
+    pub(super) fn check_overload(&mut self, examined: &Examined, metrics: &Metrics) {
+        let earlier = examined.earlier_metrics.as_ref();
+        let refused = earlier.and_then(|earlier| metrics.increase(earlier, REFUSED_WRITES));
+        if let Some(refused) = refused.filter(|refused| *refused > 0.0) {
+            let problem = format!(
+                "overloaded: {refused} writes in the last few minutes failed with \"too many requests\""
+            );
+            let remedy = "find the busiest client, and slow it down";
+            self.add("overload", Some(examined), problem, remedy)
                 .run("top clients");
         }
     }

@@ -82,7 +82,10 @@ impl Report {
         let who = Some(examined);
         let labels = metrics.series("quorate_shadow_source_info").next();
         let source = match labels.as_ref().map(|(labels, _)| &labels[..]) {
-            Some([id, endpoints]) => format!(" of {endpoints} (cluster {id})"),
+            Some([id, endpoints]) => {
+                self.shadow_source = Some((*endpoints).to_owned());
+                format!(" of {endpoints} (cluster {id})")
+            }
             _ => String::new(),
         };
         let intro = format!(

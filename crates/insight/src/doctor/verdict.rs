@@ -78,7 +78,14 @@ impl Report {
         });
         self.has_quorum = has_quorum(members);
         if self.has_quorum == Some(false) && !has_recommended {
-            let problem = "Reads and writes fail: the cluster has no leader.".to_owned();
+            let mut problem = "Reads and writes fail: the cluster has no leader.".to_owned();
+            let silent = members
+                .iter()
+                .filter(|m| m.status.is_err() && !m.member.is_learner);
+            let silent = Vec::from_iter(silent.map(Examined::label));
+            if !silent.is_empty() {
+                problem += &format!(" These voters do not respond: {}.", silent.join(", "));
+            }
             let remedy = format!(
                 "check that a majority of the members are running and can reach each other's peer URLs{last_resort}"
             );

@@ -194,8 +194,13 @@ fn status_verify_and_doctor_say_when_a_restore_needs_a_timeline() {
         let error = site.backup(line).unwrap_err();
         assert!(error.contains("several timelines"), "{error}");
     }
+    let advice = ["after a restore this is normal", "keep the old timeline"];
+    assert_has(&site.backup("status").unwrap_err(), &advice);
+    let without_url = quorate_integration_tests::ctl(&endpoint, "backup status");
+    assert_has(&without_url, &[&site.url]);
     let doctor = || site.ctl(&endpoint, "doctor").unwrap_or_else(|text| text);
     wait_for("needs --timeline ", doctor);
+    assert_has(&doctor(), &advice);
     let own = doctor().split_once("needs --timeline ").unwrap().1[..16].to_owned();
     site.backup(&format!("status --timeline {own}")).unwrap();
     let restored = site.backup(&format!("restore out.db --timeline {own}"));

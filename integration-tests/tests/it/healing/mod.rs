@@ -2,13 +2,14 @@
 
 mod backup;
 mod behind;
-mod certificates;
+mod bug_report;
 mod check;
 mod doctor;
 mod failover;
 mod joining;
 mod long_passes;
 mod mistakes;
+mod outages;
 mod outsiders;
 mod rejoin;
 mod repair;

@@ -15,6 +15,7 @@ use quorate_core::{ApplyError, humanized};
 use quorate_disk::{Disk, NoSyncDisk, RealDisk};
 use quorate_go_std::pflag::Flags;
 use quorate_go_std::strconv::parse_bool;
+use quorate_insight::doctor::AFTER_RESTORE;
 use quorate_proto::TXN_STACK_BYTES;
 use tempfile::TempDir;
 
@@ -187,9 +188,11 @@ impl Opened {
             Err(error) => {
                 let hint = match error {
                     Error::Ambiguous(_) => {
-                        "; run `quoratectl doctor` to see which one the running cluster uses"
+                        format!(
+                            "; run `quoratectl doctor` to see which one the running cluster uses; {AFTER_RESTORE}"
+                        )
                     }
-                    _ => "",
+                    _ => String::new(),
                 };
                 reasons.push(format!(
                     "the latest state cannot be restored: {error}{hint}"

@@ -12,7 +12,7 @@ use quorate_proto::etcdserverpb as pb;
 use super::responses::NoResponse;
 
 const READ_CHECK: &str = "/readyz/linearizable_read";
-const RESPONSE_BYTES_MAX: u64 = 16 << 20;
+pub(super) const RESPONSE_BYTES_MAX: u64 = 16 << 20;
 const REASON_CHARS_MAX: usize = 500;
 /// Placeholder for the leader's ID if another member leads. The metrics do not say which one.
 pub(super) const OTHER_MEMBER: u64 = u64::MAX;

@@ -1,5 +1,6 @@
 //! The command `doctor`: one report from the status and the metrics of all members. It changes nothing, and works with etcd too.
 
+mod bug_report;
 mod health_check;
 mod responses;
 mod survey;
@@ -14,17 +15,24 @@ use crate::failure::{Failure, Outcome, exit_status};
 use crate::metrics::local_url;
 use crate::print::Format;
 use crate::run::connection_flags::{connection_flags, flags_for_any_endpoint};
-use crate::terminal::{escape_line, print};
+use crate::terminal::{escape_line, print, print_error};
 
+use self::bug_report::BugReport;
 pub(super) use self::survey::Survey;
 
 /// Runs `doctor`: prints the report, and fails if it has any finding.
 pub(super) async fn doctor(mut invocation: Invocation) -> Outcome {
     let (settings, printer) = invocation.prepare().await?;
     let flags = &invocation.flags;
-    let mut report = Survey::new(&settings, flags.duration("command-timeout"))
-        .report(flags.bool("hashkv"), local_metrics_url(&settings.endpoints))
-        .await;
+    let bug_report = BugReport::create(flags)?;
+    let survey = Survey::new(&settings, flags.duration("command-timeout"));
+    let metrics_url = local_metrics_url(&settings.endpoints);
+    let mut report = survey.report(flags.bool("hashkv"), metrics_url).await;
+    // The file is written first, because the commands below get this command's flags.
+    let written = match bug_report {
+        Some(file) => Some(file.write(&survey, &report).await),
+        None => None,
+    };
     // Suggested commands get this command's connection flags, so that they can be pasted.
     let connection = connection_flags(flags, &settings);
     for finding in &mut report.findings {
@@ -46,6 +54,9 @@ pub(super) async fn doctor(mut invocation: Invocation) -> Outcome {
         _ => to_text(&report),
     };
     print(text.as_bytes());
+    if let Some(message) = written.transpose()? {
+        print_error(&message);
+    }
     if !report.findings.is_empty() {
         return Err(Failure::silent(exit_status::ERROR));
     }
@@ -80,13 +91,13 @@ fn local_metrics_url(endpoints: &[String]) -> Option<String> {
     Some(local_url(url))
 }
 
-/// Formats a report: the critical findings or else the verdict, then the quorum, the notes and the other findings.
+/// Formats a report: the critical findings or else the headline, then the quorum, the notes and the other findings.
 fn to_text(report: &Report) -> String {
     let findings = report.findings.iter();
     let (critical, others): (Vec<_>, Vec<_>) =
         findings.partition(|f| f.severity == Severity::Critical);
     let mut text = match critical.is_empty() {
-        true => format!("{}\n", report.verdict().text),
+        true => format!("{}\n", escape_line(&report.headline())),
         false => String::from_iter(critical.iter().map(|finding| finding_text(finding) + "\n")),
     };
     if report.voters > 0 {

@@ -5,14 +5,15 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::future::{join_all, select_ok};
 use prost::Message;
-use quorate_client::{CallError, Client, RetryPolicy, Settings};
+use quorate_client::{CallError, Client, RetryPolicy, Settings, http_get_response};
 use quorate_insight::doctor::{Examined, Report};
-use quorate_insight::service::{MemberActivity, PATH};
+use quorate_insight::operator::{EventsRequest, EventsResponse};
+use quorate_insight::service::{MemberActivity, OPERATOR_PATH, PATH};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::warnings::{WITH_WARNINGS, WarnedStatus};
 use tokio::time::Instant;
 
-use super::health_check::{health_check, ids};
+use super::health_check::{RESPONSE_BYTES_MAX, health_check, ids};
 use super::responses::{ByUrl, NoResponse, Responses};
 use crate::run::endpoint::client_for_endpoint;
 
@@ -47,7 +48,7 @@ impl Survey {
             Ok(listed) => listed,
             Err(error) => return self.report_without_login(&error, metrics_url).await,
         };
-        let activities = self.activities(&client).await;
+        let (activities, events) = tokio::join!(self.activities(&client), self.events(&client));
         let activity_of = |id| {
             activities
                 .iter()
@@ -73,6 +74,7 @@ impl Survey {
                 .all(|activity| activity.id != id || activity.is_foreign)
         });
         let mut report = Report::of(&members, now_s());
+        report.note_deletion(&events.unwrap_or_default().events, now_s());
         if compares_hashes {
             self.compare_hashes(&members, &mut report).await;
         } else {
@@ -95,7 +97,7 @@ impl Survey {
     }
 
     /// Asks all endpoints for the member list. Returns the first list that arrives, with a client for that endpoint.
-    async fn first_list(&self) -> Result<(Client, Vec<pb::Member>), CallError> {
+    pub(super) async fn first_list(&self) -> Result<(Client, Vec<pb::Member>), CallError> {
         let endpoints = &self.settings.endpoints;
         if endpoints.is_empty() {
             return Err(CallError::NoEndpoints);
@@ -107,13 +109,33 @@ impl Survey {
 
     /// Returns the health of all members, as the one behind `client` collects it from its peers. The list is empty if
     /// the call fails, as it does with etcd.
-    async fn activities(&self, client: &Client) -> Vec<MemberActivity> {
+    pub(super) async fn activities(&self, client: &Client) -> Vec<MemberActivity> {
         let path = format!("{PATH}Activity");
         let request = "\"health\"".to_owned();
         match self.call::<_, String>(client, &path, request).await {
             Ok(json) => serde_json::from_str(&json).unwrap_or_default(),
             Err(_) => Vec::new(),
         }
+    }
+
+    /// Returns the events of all members. etcd has none.
+    pub(super) async fn events(&self, client: &Client) -> Result<EventsResponse, CallError> {
+        let path = format!("{OPERATOR_PATH}Events");
+        self.call(client, &path, EventsRequest::default()).await
+    }
+
+    /// Returns a page that a member serves without a login, or else the reason why it does not.
+    pub(super) async fn page(&self, url: &str, path: &str) -> Result<String, String> {
+        let request = http_get_response(&self.settings, url, path, None, RESPONSE_BYTES_MAX);
+        match tokio::time::timeout(self.timeout, request).await {
+            Ok(Ok(response)) => Ok(String::from_utf8_lossy(&response.body).into_owned()),
+            Ok(Err(error)) => Err(error.to_string()),
+            Err(_) => Err("timed out".to_owned()),
+        }
+    }
+
+    pub(super) fn endpoints(&self) -> &[String] {
+        &self.settings.endpoints
     }
 
     /// Compares the members' hashes at the newest revision that all have, and adds the result to `report`. One member
@@ -254,7 +276,7 @@ impl Survey {
         Ok((client, list.members))
     }
 
-    async fn status(&self, endpoint: &str) -> Result<pb::StatusResponse, CallError> {
+    pub(super) async fn status(&self, endpoint: &str) -> Result<pb::StatusResponse, CallError> {
         let client = client_for_endpoint(&self.settings, endpoint).await?;
         self.call(&client, "Maintenance/Status", WITH_WARNINGS)
             .await

@@ -10,6 +10,7 @@ use prost::Message as _;
 use quorate_auth::Operation;
 use quorate_core::{DatedMark, MemberStatus, TimeMark};
 use quorate_frontend::{Call, Code, InsightMethod, Message, Status, UnaryResponse};
+use quorate_insight::doctor::REFUSED_WRITES;
 use quorate_insight::query::prefix_request;
 use quorate_insight::service::{
     ACTIVITY_TOPIC, ActivityRequest, Backups, Binary, HistoryRequest, HistoryResponse,
@@ -375,10 +376,14 @@ pub(super) fn own_activity(
     activity
 }
 
-/// Sets the fields that a health check needs: release, status, metrics, reached limits, the latency metrics of one to
+/// Parts of the names of the metrics whose recent increase `doctor` checks.
+const COMPARED_METRICS: [&str; 3] = ["fsync", "round_trip", REFUSED_WRITES];
+
+/// Sets the fields that a health check needs: release, flags, status, metrics, reached limits, the latency metrics of one to
 /// two minutes ago, the position in the log, and the time of the newest revision.
 fn fill_health(context: &Context, insight: &Insight, activity: &mut MemberActivity) {
     activity.release = env!("CARGO_PKG_VERSION").to_owned();
+    activity.flags.clone_from(&insight.flags);
     activity.status = Binary(warned_status_of(context).merged().encode_to_vec());
     activity.metrics = select_metrics(&context.registry.render());
     activity.limits = limits::report(context, &[]);
@@ -387,8 +392,10 @@ fn fill_health(context: &Context, insight: &Insight, activity: &mut MemberActivi
     let day = insight.day.lock();
     if day.is_sampled() {
         let lines = day.earlier_metrics().split_inclusive('\n');
-        let latencies = lines.filter(|line| line.contains("fsync") || line.contains("round_trip"));
-        activity.earlier_metrics = Some(latencies.collect());
+        let is_compared = |line: &&str| COMPARED_METRICS.iter().any(|name| line.contains(name));
+        // This counter is absent before the first refusal. The zero tells this release from those that do not send it.
+        let zero = format!("{REFUSED_WRITES} 0\n");
+        activity.earlier_metrics = Some(zero + &String::from_iter(lines.filter(is_compared)));
     }
     drop(day);
 

@@ -7,6 +7,7 @@
  * @property {number} revision The revision that the key must still have; 0 if it must not exist.
  * @property {string} text
  * @property {boolean} [wasJson]
+ * @property {boolean} [wasYaml]
  * @property {boolean} [losesLease] True if the version that is restored had a lease, and the key has none now.
  * @property {number} [version] Revision of the version that is restored.
  */

@@ -15,13 +15,17 @@ interface Member {
   counters: Record<Counter, number | null>; histograms: Record<Histogram, Bucket[] | null>;
 }
 type Severity = "ok" | "warning" | "critical";
-interface Verdict { severity: Severity; text: string; remedy: string; command: string | null; is_of_shadow?: boolean }
+interface Verdict { severity: Severity; text: string; remedy: string; command: string | null; is_of_shadow?: boolean; source?: string | null }
 interface Finding { check: string; severity: Severity; member: string; problem: string; remedy: string; command: string | null }
 interface Doctor {
   verdict: Verdict; has_quorum: boolean | null; voters: number; healthy_voters: number; tolerated_failures: number | null;
   notes: string[]; findings: Finding[];
 }
-interface Cluster { unix_ms: number; cluster_id: string; members: Member[]; doctor: Doctor }
+interface ShadowStatus {
+  state: string; revision: number; source_revision: number; source_endpoints: string[];
+  now_unix_ms: number; complete_unix_ms: number; compared_unix_ms: number; compared_revision: number;
+}
+interface Cluster { unix_ms: number; cluster_id: string; members: Member[]; doctor: Doctor; shadow: ShadowStatus | null }
 
 interface SpaceNode {
   name: string; kind: "prefix" | "key" | "rest"; children?: SpaceNode[];
@@ -62,7 +66,10 @@ interface Version {
   revision: number; unix_ms: number | null; change: "created" | "changed" | "deleted"; version: number; lease: string | null;
   value: Value | null; author: Author | null; diff: DiffLine[] | null; diff_note: string | null; is_diff_cut: boolean; is_omitted: boolean;
 }
-interface KeyHistory { editable_text: string | null; versions: Version[]; has_more: boolean; has_deletions: boolean; compact_revision: number }
+interface KeyHistory {
+  editable_text: string | null; versions: Version[]; has_more: boolean; has_deletions: boolean; compact_revision: number; undo: string | null;
+}
+interface PreviewedDeletion { unix_ms: number | null; revisions: string; keys: number; first_keys: string[]; command: string }
 interface Change { key: string; revision: number; is_deletion: boolean }
 interface Changes { revision: number; changes: Change[]; has_gap: boolean }
 
@@ -73,10 +80,11 @@ interface Restorable { cluster_id: string; timeline: string; revisions: [number,
 interface Backups { url: string; bytes: number; ranges: Restorable[]; problems: string[]; rehearsed_ms: [number, number] | null }
 
 interface Access { is_root: boolean; ranges: string[] }
-interface ClusterEvent { unix_ms: number; kind: string; text: string; command: string; members: string[] }
+interface DeletionExtent { keys: number; prefixes: { prefix: string; keys: number }[] }
+interface ClusterEvent { unix_ms: number; kind: string; text: string; command: string; members: string[]; deletion: DeletionExtent | null }
 interface Sample {
   unix_ms: number; reads: number; writes: number; bytes: number; request_p99: number; log_sync_p99: number; cpu: number;
-  memory_bytes: number; database_bytes: number;
+  memory_bytes: number; database_bytes: number; round_trip_p99: number;
 }
 interface MemberDay { name: string; samples: Sample[]; periods: { unix_ms: number; clients: (Client & Counts)[] }[] }
 
@@ -85,7 +93,8 @@ interface Responses {
   day: { events: ClusterEvent[]; members: MemberDay[]; missing: string[] };
   value: { base64: string };
   compare: { diff: DiffLine[]; is_same: boolean; is_cut: boolean };
-  deleted: { keys: { name: string; revision: number }[]; next: string | null };
+  deleted: { keys: { name: string; revision: number; unix_ms: number }[]; next: string | null };
+  undo: { deletions: PreviewedDeletion[]; is_complete: boolean };
   restore: { revision: number };
   session: Session;
   login: { token: string };

@@ -1,16 +1,10 @@
-// The first screen in an outage. With CONSOLE_SCREENSHOTS=DIRECTORY, each test leaves a picture there.
-import { writeFileSync } from "node:fs";
-import { join } from "node:path";
+// The first screen in an outage.
+import assert from "node:assert/strict";
 import { logIn } from "./access.js";
 import { PASSWORD } from "./data.js";
 import { Member } from "./member.js";
 import { until } from "./processes.js";
 import { address } from "./views.js";
-
-async function photograph(tab, name) {
-  const directory = process.env.CONSOLE_SCREENSHOTS;
-  if (directory) writeFileSync(join(directory, `${name}.png`), (await tab.send("Page.captureScreenshot")).data, "base64");
-}
 
 async function requireLogin(member) {
   await member.addUser("root", PASSWORD);
@@ -25,17 +19,19 @@ export const tests = {
     const tab = await visit(member.console);
     await tab.sees("h1", "Log in");
     await tab.sees(".verdict", "the cluster has no leader");
-    await photograph(tab, "no-quorum");
+    await tab.photograph("no-quorum");
     member.child.kill("SIGKILL");
   },
 
   async "outage: a member that is cut off says how old its keys are, until it is back"({ programs, visit }) {
     const [member, ...others] = await Member.cluster(programs.quorate, 3);
     const revision = await member.put("/app/config", "old");
-    const tab = await visit(member.console + address("keys"));
+    const tab = await visit(member.console);
     for (const { child } of others) child.kill("SIGSTOP");
     await tab.sees(".verdict", `either it is partitioned or a majority of members are down. Its data is at revision ${revision}`);
-    await photograph(tab, "cut-off");
+    await tab.sees(".stat .value", "Leader unreachable");
+    assert.deepEqual(await tab.clipped(".stat .value"), []);
+    await tab.photograph("cut-off");
     for (const { child } of others) child.kill("SIGCONT");
     await until("the end of the banner", async () => (await tab.texts(".verdict")).length === 0);
     for (const { child } of [member, ...others]) child.kill("SIGKILL");
@@ -50,7 +46,7 @@ export const tests = {
     await tab.sees(".verdict", "Writes are refused: the database is full");
     await tab.sees(".verdict .command", "quoratectl du");
     await tab.sees(".stat .value.bad", "Failing");
-    await photograph(tab, "full");
+    await tab.photograph("full");
     member.child.kill("SIGKILL");
   },
 
@@ -63,7 +59,7 @@ export const tests = {
     member.token = (await member.call("auth/authenticate", { name: "root", password: PASSWORD })).token;
     await member.call("auth/user/changepw", { name: "root", password: "next" });
     await tab.sees("[role=status]", "Your session has expired");
-    await photograph(tab, "expired");
+    await tab.photograph("expired");
     await logIn(tab, "root", "next");
     await tab.sees("h1", "Traffic");
     member.child.kill("SIGKILL");

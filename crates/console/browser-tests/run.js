@@ -3,6 +3,7 @@
 // Usage: node run.js QUORATE QUORATECTL CHROMIUM [PART_OF_A_NAME]
 //
 // With CONSOLE_ASSETS=DIRECTORY the pages come from there instead of the programs, which saves a build after a change.
+// With CONSOLE_SCREENSHOTS=DIRECTORY some tests leave pictures there.
 import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 import { tests as access } from "./access.js";
@@ -11,10 +12,11 @@ import { guardedMember, openMember } from "./data.js";
 import { tests as outages } from "./outages.js";
 import { PATIENCE_MS } from "./processes.js";
 import { Tab } from "./tab.js";
+import { tests as undo } from "./undo.js";
 import { tests as views } from "./views.js";
 
 const [quorate, quoratectl, chromium, filter = ""] = process.argv.slice(2);
-const tests = Object.entries({ ...views, ...access, ...outages }).filter(([name]) => name.includes(filter));
+const tests = Object.entries({ ...views, ...access, ...undo, ...outages }).filter(([name]) => name.includes(filter));
 if (!chromium || tests.length === 0) {
   console.error("usage: node run.js QUORATE QUORATECTL CHROMIUM [PART_OF_A_NAME]");
   process.exit(2);

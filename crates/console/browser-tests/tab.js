@@ -1,5 +1,5 @@
 // A tab of the browser. It notes all that a page of the console must never do.
-import { readFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { until } from "./processes.js";
 
@@ -110,6 +110,18 @@ export class Tab {
 
   lacks(selector) {
     return until(`the end of ${selector}`, async () => (await this.texts(selector)).length === 0);
+  }
+
+  /** Returns the texts of the elements that are too narrow for them. */
+  clipped(selector) {
+    const find = (all) => [...document.querySelectorAll(all)].filter((one) => one.scrollWidth > one.clientWidth).map((one) => one.textContent);
+    return this.run(find, selector);
+  }
+
+  /** Leaves a picture in the directory `CONSOLE_SCREENSHOTS`, if that is set. */
+  async photograph(name) {
+    const directory = process.env.CONSOLE_SCREENSHOTS;
+    if (directory) writeFileSync(join(directory, `${name}.png`), (await this.send("Page.captureScreenshot")).data, "base64");
   }
 
   /** Moves the mouse to an element. */

@@ -16,6 +16,12 @@ async function during(action, check) {
   await Promise.all([repeated, check().finally(() => (isDone = true))]);
 }
 
+/** Returns a member's sample of so many minutes ago. */
+const sample = (minute) => ({
+  ...{ unix_ms: Date.now() - minute * 60_000, reads: 77, writes: minute % 60, bytes: 900, memory_bytes: 1, database_bytes: 1 },
+  ...{ request_p99: 0.002, log_sync_p99: 0.001, round_trip_p99: 0.001, cpu: 0.01 },
+});
+
 export const tests = {
   async "cluster: members, doctor and charts"({ open, visit }) {
     const tab = await visit(open.console);
@@ -27,6 +33,20 @@ export const tests = {
     await tab.point(".plot");
     await tab.sees(".chart header .muted", ":");
     assert.deepEqual(await tab.run(() => [document.cookie, localStorage.length]), ["", 0]);
+  },
+
+  async "cluster: the charts begin with the last minutes"({ open, visit }) {
+    const tab = await visit(open.console + address("leases"));
+    await tab.sees("table");
+    const day = JSON.parse((await post(`${open.console}api/day`, {})).text);
+    day.members[0].samples = [4, 3, 2, 1].map(sample);
+    await tab.stub("day", 200, day);
+    await tab.click("nav a", "Cluster");
+    const startsAtLeft = () => [...document.querySelectorAll(".chart")].filter((chart) => {
+      return [...chart.querySelectorAll(".line")].some((line) => /^M62,/.test(line.getAttribute("d")));
+    }).length === 6;
+    await tab.until("six charts that begin at their left edge", startsAtLeft);
+    await tab.photograph("charts");
   },
 
   async "space: treemap and table"({ open, visit }) {
@@ -83,7 +103,6 @@ export const tests = {
     await tab.sees("table[aria-label=Events]", `${MEMBER_NAME} started`);
     await tab.sees("table[aria-label='Top clients']", "127.0.0.1");
     const day = JSON.parse((await post(`${open.console}api/day`, {})).text);
-    const sample = (minute) => ({ unix_ms: Date.now() - minute * 60_000, reads: 77, writes: minute % 60, bytes: 0, request_p99: 0, log_sync_p99: 0, cpu: 0, memory_bytes: 1, database_bytes: 1 });
     day.members[0].samples = Array.from({ length: 1440 }, (_, minute) => sample(minute));
     day.events.push({ unix_ms: 0, kind: MARKUP, text: MARKUP, command: MARKUP });
     await tab.stub("day", 200, day);

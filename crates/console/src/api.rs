@@ -16,7 +16,8 @@
 //! | `history` | `key`, `before`, `count`, `shows_secrets` | versions, the first ones with values and differences |
 //! | `value` | `key`, `version` | the stored bytes of the version at that revision, in Base64 |
 //! | `compare` | `key`, `before`, `version` or else `value`, `shows_secrets` | difference from the version at `before` |
-//! | `deleted` | `prefix`, `from` | deleted keys, and `next` |
+//! | `deleted` | `prefix`, `text`, `from` | deleted keys that contain the text, and `next` |
+//! | `undo` | `prefix` | the last deletions, each with its first keys and the command that undoes it |
 //! | `changes` | `prefix`, `after` | [`Changes`] |
 //! | `put`, `delete` | `key`, `revision`, `value` | `revision`; 409 if the key has another one |
 //! | `restore` | `key`, `revision`, `version` | the same, after a put of that version's value |
@@ -25,6 +26,7 @@
 //!
 //! An error is `{"error": TEXT}`, with the status 401 if a login would help, and 501 if the call needs Quorate.
 mod cluster;
+mod deleted;
 mod keys;
 mod lists;
 mod versions;
@@ -51,7 +53,7 @@ const UNAUTHENTICATED: i32 = 16;
 
 /// All calls, each with the memory that a member reserves for it, in multiples of its largest value. Those without any keep nothing
 /// but their request.
-pub const CALLS: [(&str, usize); 23] = [
+pub const CALLS: [(&str, usize); 24] = [
     ("session", 0),
     ("login", 0),
     ("verdict", 0),
@@ -68,6 +70,7 @@ pub const CALLS: [(&str, usize); 23] = [
     ("value", 12),
     ("compare", 12),
     ("deleted", 4),
+    ("undo", 12),
     ("restore", 8),
     ("changes", 3),
     ("put", 0),
@@ -286,6 +289,7 @@ async fn call(
             let is_shown = verdict.severity == Severity::Critical || report.shadow.is_some();
             let mut verdict = json!(verdict);
             verdict["is_of_shadow"] = json!(report.shadow.is_some());
+            verdict["source"] = json!(report.shadow_source);
             json!(is_shown.then_some(verdict))
         }
         "cluster" => cluster::overview(cluster).await?,
@@ -308,7 +312,10 @@ async fn call(
             let draft = fields.value;
             versions::compare(cluster, &key, fields.before, fields.version, draft, extras).await?
         }
-        "deleted" => keys::deleted(cluster, prefix, parse_key(&fields.from)?).await?,
+        "deleted" => {
+            deleted::list(cluster, &prefix, parse_key(&fields.from)?, &fields.text).await?
+        }
+        "undo" => deleted::preview(cluster, &prefix).await?,
         "changes" if fields.after == 0 => json!(keys::begin_changes(cluster, &prefix).await?),
         "changes" => json!(cluster.changes(&prefix, fields.after).await?),
         "put" | "delete" | "restore" if !session.allows_edits => {

@@ -8,9 +8,15 @@ import { Icon } from "./icon.js";
 /** Shows what is between backticks as code. @param {string} text */
 export const withCode = (text) => text.split("`").map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
 
-/** Shows a command with the flags that reach this cluster. @param {{command: string, session: Session}} props */
-export function Command({ command, session }) {
-  const text = command + (session.connection_flags ?? ` --endpoints '${location.origin.replaceAll("'", "%27")}'`);
+/** @param {string} urls */
+const endpointsFlag = (urls) => ` --endpoints '${urls.replaceAll("'", "%27")}'`;
+
+/**
+ * Shows a command with the flags that reach this cluster, or else the `source` of a shadow.
+ * @param {{command: string, session: Session, source?: string | null}} props
+ */
+export function Command({ command, session, source }) {
+  const text = command + (source ? endpointsFlag(source) : (session.connection_flags ?? endpointsFlag(location.origin)));
   const code = useRef(/** @type {HTMLElement | null} */ (null));
   // A page without TLS has no clipboard, and leaves the command selected.
   const copy = () => {
@@ -19,6 +25,16 @@ export function Command({ command, session }) {
   };
   return html`<p class="row command"><code ref=${code}>${text}</code><button type="button" onClick=${copy}>Copy</button></p>`;
 }
+
+/** @typedef {{session: Session, verdict?: Verdict | null}} Destination */
+
+/** Shows a command that undoes a change. On a shadow, it writes to the source. @param {{command: string, destination: Destination}} props */
+export const UndoCommand = ({ command, destination: { session, verdict } }) => html`
+  <div class="undo">
+    <${Command} command=${command} session=${session} source=${verdict?.source} />
+    <p class="second">This command undoes it. It first lists its changes, and asks for confirmation.
+      ${verdict?.source && " It writes to the source of this shadow, and needs your credentials for that."}</p>
+  </div>`;
 
 export const useVerdict = () => useLoad((signal) => call("verdict", {}, signal), [], 3000).data;
 

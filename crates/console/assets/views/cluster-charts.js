@@ -3,7 +3,8 @@ import { byteRate, latency, percent, rate } from "../format.js";
 import { html } from "../html.js";
 import { LineChart } from "../parts/line-chart.js";
 
-const [SPAN_MS_MIN, SPAN_MS_MAX] = [60_000, 300_000];
+const MINUTE_MS = 60_000;
+const [SPAN_MS_MIN, SPAN_MS_MAX] = [MINUTE_MS, 5 * MINUTE_MS];
 /** Longest time between two samples that a line joins. */
 const GAP_MS = 15_000;
 /** Number of samples over which a percentile is taken. */
@@ -50,12 +51,32 @@ function percentile(pairs, name, share) {
   return lower;
 }
 
-/** @param {{history: Cluster[]}} props */
-export function ClusterCharts({ history }) {
-  const times = history.map((sample) => sample.unix_ms);
-  const spanMs = Math.max(SPAN_MS_MIN, (times.at(-1) ?? 0) - (times[1] ?? Infinity));
+/**
+ * Returns the minutes before the first response that fit into the charts, each with the members' samples of it.
+ * @param {Cluster[]} history @param {MemberDay[]} days
+ */
+function earlierMinutes(history, days) {
+  const [first, last] = [history[0]?.unix_ms ?? 0, history.at(-1)?.unix_ms ?? 0];
+  /** @type {Map<number, Map<string, Sample>>} */
+  const minutes = new Map();
+  for (const { name, samples } of days) {
+    for (const sample of samples) {
+      const time = Math.round(sample.unix_ms / MINUTE_MS) * MINUTE_MS;
+      if (time < first && time >= last - SPAN_MS_MAX) minutes.set(time, (minutes.get(time) ?? new Map()).set(name, sample));
+    }
+  }
+  return [...minutes].sort(([a], [b]) => a - b);
+}
+
+/** @param {{history: Cluster[], days: MemberDay[]}} props */
+export function ClusterCharts({ history, days }) {
+  const minutes = earlierMinutes(history, days);
+  // The first response has no rates.
+  const times = [...minutes.map(([time]) => time), ...history.slice(1).map((sample) => sample.unix_ms)];
+  if (times.length === 0) times.push(...history.map((sample) => sample.unix_ms));
+  const spanMs = Math.max(SPAN_MS_MIN, (times.at(-1) ?? 0) - (times[0] ?? Infinity));
   /**
-   * Returns a value for each sample, from its members and what they were up to `back` samples earlier.
+   * Returns a value for each sample but the first, from its members and what they were up to `back` samples earlier.
    * @param {number} back @param {(pairs: Pair[], seconds: number) => number | null} measure @param {string} [id] Only this member.
    */
   const over = (back, measure, id) =>
@@ -65,7 +86,7 @@ export function ClusterCharts({ history }) {
       const members = after.members.filter((member) => (id ?? member.id) === member.id);
       const pairs = members.flatMap((member) => before.members.filter((old) => old.id === member.id).map((old) => /** @type {Pair} */ ([old, member])));
       return measure(pairs, (after.unix_ms - before.unix_ms) / 1000);
-    });
+    }).slice(1);
   const sum = (/** @type {number[]} */ ...values) => values.reduce((a, b) => a + b, 0);
   /** @param {Counter} name @param {(...values: number[]) => number} [combine] @param {string} [id] */
   const rates = (name, combine = sum, id) =>
@@ -75,30 +96,42 @@ export function ClusterCharts({ history }) {
     }, id);
   /** @param {Histogram} name @param {number} share @param {string} [id] */
   const percentiles = (name, share, id) => over(PERCENTILE_SAMPLES, (pairs) => percentile(pairs, name, share), id);
-  /** @param {(id: string) => (number | null)[]} values */
-  const byMember = (values) => history.at(-1)?.members.map(({ id, name }) => ({ name: name || id, values: values(id) }));
+  /**
+   * Returns a line that begins with a field of the earlier minutes, if they have one for it.
+   * @param {string} name @param {(number | null)[]} values @param {keyof Sample} [field] @param {(...values: number[]) => number} [combine]
+   */
+  const line = (name, values, field, combine = sum) => {
+    const earlier = minutes.map(([, samples]) => (field ? combine(...[...samples.values()].map((sample) => sample[field])) : null));
+    return { name, values: [...earlier, ...values] };
+  };
+  /** @param {keyof Sample} field @param {(id: string) => (number | null)[]} values */
+  const byMember = (field, values) =>
+    (history.at(-1)?.members ?? []).map(({ id, name }) => ({
+      name: name || id,
+      values: [...minutes.map(([, samples]) => samples.get(name)?.[field] || null), ...values(id)],
+    }));
 
   const operations = [
-    { name: "reads", values: rates("reads") },
+    line("reads", rates("reads"), "reads"),
     // Each member applies each write.
-    { name: "writes", values: rates("proposals", Math.max) },
-    { name: "events", values: rates("events") },
+    line("writes", rates("proposals", Math.max), "writes"),
+    line("events", rates("events")),
   ];
-  const requests = [
-    { name: "median", values: percentiles("request", 0.5) },
-    { name: "99th percentile", values: percentiles("request", 0.99) },
-  ];
-  const network = [
-    { name: "sent", values: rates("sent_bytes") },
-    { name: "received", values: rates("received_bytes") },
-  ];
+  const requests = [line("median", percentiles("request", 0.5)), line("99th percentile", percentiles("request", 0.99), "request_p99", Math.max)];
+  const [sent, received] = [rates("sent_bytes"), rates("received_bytes")];
+  const total = sent.map((value, at) => (value === null ? null : value + (received[at] ?? 0)));
+  const network = [line("total", total, "bytes"), line("sent", sent), line("received", received)];
+  const syncs = byMember("log_sync_p99", (id) => percentiles("log_sync", 0.99, id));
+  const roundTrips = byMember("round_trip_p99", (id) => percentiles("round_trip", 0.99, id));
+  // A shadow has few clients, and no peers.
+  const isShadow = Boolean(history.at(-1)?.shadow);
   const charts = [
     { title: "Operations", series: operations, format: rate, least: 2 },
-    { title: "Request latency", series: requests, format: latency, least: 0.001 },
+    !isShadow && { title: "Request latency", series: requests, format: latency, least: 0.001 },
     { title: "Client traffic", series: network, format: byteRate, least: 2000 },
-    { title: "WAL fsync, 99th percentile", series: byMember((id) => percentiles("log_sync", 0.99, id)), format: latency, least: 0.001 },
-    { title: "Peer round trip, 99th percentile", series: byMember((id) => percentiles("round_trip", 0.99, id)), format: latency, least: 0.001 },
-    { title: "CPU, share of one core", series: byMember((id) => rates("cpu_seconds", sum, id)), format: percent, least: 0.02 },
+    !isShadow && { title: "WAL fsync, 99th percentile", series: syncs, format: latency, least: 0.001 },
+    !isShadow && { title: "Peer round trip, 99th percentile", series: roundTrips, format: latency, least: 0.001 },
+    { title: "CPU, share of one core", series: byMember("cpu", (id) => rates("cpu_seconds", sum, id)), format: percent, least: 0.02 },
   ];
-  return html`<div class="charts">${charts.map((chart) => html`<${LineChart} ...${chart} times=${times} spanMs=${spanMs} />`)}</div>`;
+  return html`<div class="charts">${charts.map((chart) => chart && html`<${LineChart} ...${chart} times=${times} spanMs=${spanMs} />`)}</div>`;
 }

@@ -1,13 +1,14 @@
 // Members, their health and their load.
 import { call } from "../api.js";
-import { bytes, count, NONE, percent, plural } from "../format.js";
+import { bytes, count, duration, latency, moment, NONE, percent, plural } from "../format.js";
 import { html } from "../html.js";
 import { useLoad } from "../load.js";
 import { Icon } from "../parts/icon.js";
 import { Badge, Card, Live, Meter, Page, Stat } from "../parts/page.js";
-import { whenLoaded } from "../parts/states.js";
+import { Notice, whenLoaded } from "../parts/states.js";
 import { table } from "../parts/table.js";
 import { Command, withCode } from "../parts/verdict.js";
+import { href } from "../route.js";
 import { ClusterCharts, record, sampleMs } from "./cluster-charts.js";
 
 /** @param {Member} member */
@@ -55,8 +56,21 @@ const memberTable = (members) =>
     { title: "Database", kind: "number", cell: database },
   ]);
 
+/** @param {{shadow: ShadowStatus, tone: string}} props */
+function ShadowStats({ shadow, tone }) {
+  const since = (/** @type {number} */ unixMs) => Math.max(0, shadow.now_unix_ms - unixMs) / 1000;
+  const lag = since(shadow.complete_unix_ms);
+  const behind = Math.max(0, shadow.source_revision - shadow.revision);
+  const isCompared = shadow.compared_unix_ms > 0;
+  return html`
+    <${Stat} label="Shadow" tone=${tone} value=${shadow.state.charAt(0).toUpperCase() + shadow.state.slice(1)} note="Of ${shadow.source_endpoints.join(", ")}" />
+    <${Stat} label="Lag" value=${lag < 10 ? latency(lag) : duration(lag)} note="${plural(behind, "revision")} behind" />
+    <${Stat} label="Hashes" value=${isCompared ? "Equal" : "Not compared yet"}
+      note=${isCompared && `At revision ${shadow.compared_revision}, ${duration(since(shadow.compared_unix_ms))} ago`} />`;
+}
+
 /** @param {{cluster: Cluster}} props */
-function Summary({ cluster: { members, doctor } }) {
+function Summary({ cluster: { members, doctor, shadow } }) {
   const leader = members.find(({ status }) => status?.is_leader) ?? members.find(({ id }) => members.some(({ status }) => status?.leader === id));
   const told = leader?.status ? leader : members.find(({ status }) => status);
   const { tolerated_failures: spare, has_quorum, verdict } = doctor;
@@ -65,14 +79,23 @@ function Summary({ cluster: { members, doctor } }) {
   const status = told?.status;
   return html`
     <div class="stats">
-      <${Stat} label="Status" tone=${tone} value=${health} note="${doctor.healthy_voters} of ${plural(doctor.voters, "voter")} ${has_quorum === null ? "seen " : ""}healthy" />
-      <${Stat} label="Tolerates" value=${spare === null ? NONE : plural(spare, "more failure")} note="Quorum is ${Math.floor(doctor.voters / 2) + 1}" />
-      <${Stat} label="Leader" value=${leader?.name ?? "None"}
-        note=${status && `Term ${count(status.term)}`} />
+      ${shadow ? html`<${ShadowStats} shadow=${shadow} tone=${tone} />` : html`
+        <${Stat} label="Status" tone=${tone} value=${health} note="${doctor.healthy_voters} of ${plural(doctor.voters, "voter")} ${has_quorum === null ? "seen " : ""}healthy" />
+        <${Stat} label="Tolerates" value=${spare === null ? NONE : plural(spare, "more failure")} note="Quorum is ${Math.floor(doctor.voters / 2) + 1}" />
+        <${Stat} label="Leader" value=${leader?.name ?? "None"} note=${status && `Term ${count(status.term)}`} />`}
       <${Stat} label="Keys" value=${count(told?.keys)} note=${status && `Revision ${status.revision}`} />
       <${Stat} label="Database" value=${bytes(status?.file_bytes)}
         note=${status && status.quota_bytes > 0 && `${percent(status.file_bytes / status.quota_bytes)} of ${bytes(status.quota_bytes)}`} />
     </div>`;
+}
+
+/** Age up to which a large deletion is mentioned. */
+const DELETION_AGE_MS_MAX = 3_600_000;
+
+/** @param {{events: ClusterEvent[], nowMs: number}} props */
+function RecentDeletion({ events, nowMs }) {
+  const last = events.findLast(({ kind, unix_ms }) => kind === "deletion" && nowMs - unix_ms < DELETION_AGE_MS_MAX);
+  return last && html`<${Notice}><span class="wraps">At ${moment(last.unix_ms)}, ${last.text}.</span> <a href=${href("day")}>See how to undo it</a><//>`;
 }
 
 /** Leaves out the finding that stands above the view. @param {{doctor: Doctor, verdict?: Verdict | null, session: Session}} props */
@@ -99,14 +122,17 @@ export function ClusterView({ verdict, session }) {
     const cluster = await call("cluster", {}, signal);
     return { cluster, history: record(cluster) };
   }, [], sampleMs);
+  // The page works without these, as it does with etcd.
+  const day = useLoad((signal) => call("day", {}, signal), []).data;
   const about = load.data ? html`ID <span class="key">${load.data.cluster.cluster_id}</span>` : "Members and their health";
   return html`
     <${Page} title="Cluster" about=${about} tools=${html`<${Live} loads=${[load]} />`}>
       ${whenLoaded(load, ({ cluster, history }) => html`
         <${Summary} cluster=${cluster} />
+        <${RecentDeletion} events=${day?.events ?? []} nowMs=${cluster.unix_ms} />
         ${cluster.doctor.findings.length > 0 && html`<${Findings} doctor=${cluster.doctor} session=${session} verdict=${verdict} />`}
         <${Card} title="Members">${memberTable(cluster.members)}<//>
-        <${ClusterCharts} history=${history} />
+        <${ClusterCharts} history=${history} days=${day?.members ?? []} />
         ${cluster.doctor.findings.length === 0 && html`<${Findings} doctor=${cluster.doctor} session=${session} />`}`)}
     <//>`;
 }

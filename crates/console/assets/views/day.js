@@ -1,18 +1,18 @@
 // What has happened, and the load and the clients of the last day.
 import { call } from "../api.js";
-import { amount, byteRate, bytes, clock, dateTime, latency, percent, rate } from "../format.js";
+import { amount, byteRate, bytes, clock, count, dateTime, latency, percent, rate } from "../format.js";
 import { html } from "../html.js";
 import { useLoad } from "../load.js";
 import { LineChart } from "../parts/line-chart.js";
 import { Badge, Card, Page, Refresh } from "../parts/page.js";
 import { Empty, Missing, whenLoaded } from "../parts/states.js";
 import { ClientName, table } from "../parts/table.js";
-import { Command } from "../parts/verdict.js";
-import { go } from "../route.js";
+import { UndoCommand } from "../parts/verdict.js";
+import { go, href } from "../route.js";
 
 const [MINUTE_MS, PERIOD_MS, DAY_MS] = [60_000, 900_000, 86_400_000];
 /** @type {Record<string, string | undefined>} */
-const TONES = { alarm: "bad", deletion: "bad", repair: "warn", election: "accent" };
+const TONES = { alarm: "bad", deletion: "bad", repair: "warn", restore: "warn", election: "accent" };
 const SUMS = /** @type {const} */ (["reads", "writes", "bytes", "scanned", "events"]);
 
 /** @type {{title: string, of: (sample: Sample) => number, format: (value: number) => string, least: number}[]} */
@@ -27,13 +27,29 @@ const CHARTS = [
   { title: "Database in use", of: (sample) => sample.database_bytes, format: bytes, least: 1e6 },
 ];
 
-/** @param {{events: ClusterEvent[], session: Session}} props */
-const Events = ({ events, session }) => html`
+/** Lists the keys of a deletion by prefix, with links to them. @param {{deletion: DeletionExtent}} props */
+function Prefixes({ deletion: { keys, prefixes } }) {
+  const others = prefixes.reduce((left, listed) => left - listed.keys, keys);
+  return html`
+    <ul class="prefixes" aria-label="Deleted keys by prefix">
+      ${prefixes.map(({ prefix, keys }) => html`
+        <li><span>${count(keys)}</span><a class="key" href=${href("keys", { list: "deleted", prefix })}>${prefix}*</a></li>`)}
+      ${others > 0 && html`<li><span>${count(others)}</span>under other prefixes</li>`}
+    </ul>`;
+}
+
+/** @param {{events: ClusterEvent[], destination: import("../parts/verdict.js").Destination}} props */
+const Events = ({ events, destination }) => html`
   <${Card} title="Events" foot="Newest first. Events persist across restarts; charts and client statistics do not.">
     ${table("Events", [...events].reverse(), [
       { title: "Time", cell: ({ unix_ms }) => dateTime(unix_ms) },
       { title: "Kind", cell: ({ kind }) => html`<${Badge} tone=${TONES[kind]}>${kind}<//>` },
-      { title: "Event", kind: "wide", cell: ({ text, command }) => html`<div class="wraps">${text}${command && html`<${Command} command=${command} session=${session} />`}</div>` },
+      { title: "Event", kind: "wide", cell: ({ text, deletion, command }) => html`
+        <div class="wraps">
+          ${text}
+          ${deletion && html`<${Prefixes} deletion=${deletion} />`}
+          ${command && html`<${UndoCommand} command=${command} destination=${destination} />`}
+        </div>` },
     ], 12)}
   <//>`;
 
@@ -84,13 +100,13 @@ function Clients({ members, chosen }) {
     <//>`;
 }
 
-/** @param {{query: import("../route.js").Query, session: Session}} props */
-export function DayView({ query, session }) {
+/** @param {{query: import("../route.js").Query, session: Session, verdict?: Verdict | null}} props */
+export function DayView({ query, session, verdict }) {
   const load = useLoad((signal) => call("day", {}, signal), [], MINUTE_MS);
   return html`
     <${Page} title="Last day" about="Events, load and clients over the last 24 hours" tools=${html`<${Refresh} load=${load} />`}>
       ${whenLoaded(load, ({ events, members, missing }) => html`
-        <${Missing} missing=${missing} /><${Events} events=${events} session=${session} /><${Charts} members=${members} />
+        <${Missing} missing=${missing} /><${Events} events=${events} destination=${{ session, verdict }} /><${Charts} members=${members} />
         <${Clients} members=${members} chosen=${Number(query.period) || 0} />`)}
     <//>`;
 }

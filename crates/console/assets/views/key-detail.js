@@ -6,9 +6,13 @@ import { useChanges, useLoad } from "../load.js";
 import { Icon } from "../parts/icon.js";
 import { Badge, Choice, chosenOf, Live } from "../parts/page.js";
 import { Empty, Notice, whenLoaded } from "../parts/states.js";
+import { UndoCommand } from "../parts/verdict.js";
 import { go, hrefWith } from "../route.js";
+import { isYaml } from "../syntax.js";
 import { useEffect, useRef, useState } from "../vendor/hooks.js";
 import { Comparison, Difference, TakeValue, ValueText } from "./key-value.js";
+
+/** @typedef {import("../parts/verdict.js").Destination} Destination */
 
 const TABS = [{ name: "value", title: "Value" }, { name: "difference", title: "Difference" }];
 const FORMATS = { kubernetes: "Kubernetes", json: "JSON", text: "Text", binary: "Binary" };
@@ -51,7 +55,7 @@ function Versions({ history: { versions, has_more, has_deletions, compact_revisi
           aria-current=${version === shown ? "true" : undefined}>
           <b>${version.revision}</b><span class="change ${version.change}">${version.change}</span>
           <span class="second">${version.unix_ms ? `about ${moment(version.unix_ms)}` : "time unknown"}</span>
-          ${version.author && html`<span class="second clip">${authorText(version.author)}</span>`}
+          ${version.author && html`<span class="second wraps">${authorText(version.author)}</span>`}
         </a>`)}
       ${has_more && oldest
         ? html`<a class="step" href=${hrefWith({ upto: String(oldest.revision - 1), revision: "" })}>Older versions</a>`
@@ -118,10 +122,18 @@ function OmittedContents(props) {
     version?.revision === revision ? html`<${Contents} ...${props} version=${version} />` : html`<${NotStored} />`);
 }
 
+/** @param {{deletion: Version, command: string | null, destination: Destination}} props */
+const DeletedNotice = ({ deletion: { revision, unix_ms, author }, command, destination }) => html`
+  <${Notice}>
+    <b>Deleted</b> in revision ${revision}${unix_ms && `, about ${moment(unix_ms)}`}${author && `, by ${authorText(author)}`}. This is its last value.
+    ${command && html`<${UndoCommand} command=${command} destination=${destination} />`}
+  <//>`;
+
 const NotStored = () => html`<${Empty} title="This version is not stored">It was compacted, or the key did not change at that revision.<//>`;
 
-/** @param {{name: string, query: import("../route.js").Query, round: number, allowsEdits: boolean, setEdit: (edit: import("../draft.js").Edit) => void}} props */
-export function KeyDetail({ name, query, round, allowsEdits, setEdit }) {
+/** @param {{name: string, query: import("../route.js").Query, round: number, destination: Destination, setEdit: (edit: import("../draft.js").Edit) => void}} props */
+export function KeyDetail({ name, query, round, destination, setEdit }) {
+  const allowsEdits = destination.session.allows_edits;
   const [showsSecrets, setShowsSecrets] = useState(false);
   const [upTo = 0, revision = 0, base = 0] = [query.upto, query.revision, query.base].map((text) => Math.max(0, Number.parseInt(text ?? "", 10) || 0));
   // An address with a revision leads to that version, even if it is not on the first page.
@@ -129,7 +141,9 @@ export function KeyDetail({ name, query, round, allowsEdits, setEdit }) {
   const top = upTo || (revision ? start : 0);
   const { load, changes } = useVersions(name, top, showsSecrets, round, !revision && !top);
   const versions = load.data?.versions ?? [];
-  const shown = revision ? versions.find((version) => version.revision === revision) : versions[0];
+  // A deleted key opens on its last value.
+  const deletion = !revision && !top && versions[0]?.change === "deleted" && versions[1] ? versions[0] : undefined;
+  const shown = revision ? versions.find((version) => version.revision === revision) : versions[deletion ? 1 : 0];
   useEffect(() => {
     if (!revision) setStart(0);
     else if (load.data && !shown) setStart(revision);
@@ -140,8 +154,11 @@ export function KeyDetail({ name, query, round, allowsEdits, setEdit }) {
   // A text area would turn a carriage return into a line feed.
   const isEditable = typeof text === "string" && !text.includes("\r");
   /** @param {"change" | "delete"} action */
-  const begin = (action) =>
-    shown && setEdit({ action, key: name, revision: shown.revision, text: action === "change" ? (text ?? "") : "", wasJson: action === "change" && shown.value?.format === "json" });
+  const begin = (action) => {
+    const old = action === "change" ? (text ?? "") : "";
+    const wasJson = action === "change" && shown?.value?.format === "json";
+    if (shown) setEdit({ action, key: name, revision: shown.revision, text: old, wasJson, wasYaml: isYaml(old) });
+  };
   const isOld = shown && shown.change !== "deleted" && (top > 0 || shown !== versions[0]);
   const restore = async () => {
     const newest = await call("history", { key: name, count: 1 }).then((found) => found.versions[0], () => versions[0]);
@@ -157,6 +174,7 @@ export function KeyDetail({ name, query, round, allowsEdits, setEdit }) {
       <div class="detail fills">
         <div class="contents">
           ${!shown && html`<${NotStored} />`}
+          ${deletion && html`<${DeletedNotice} deletion=${deletion} command=${history.undo} destination=${destination} />`}
           ${shown && html`<${shown.is_omitted ? OmittedContents : Contents} name=${name} version=${shown} others=${history.versions} base=${base}
             showsSecrets=${showsSecrets} tab=${chosenOf(TABS, query.tab).name} reveal=${() => setShowsSecrets(true)} />`}
         </div>

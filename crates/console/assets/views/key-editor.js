@@ -3,6 +3,7 @@ import { asCallError, call } from "../api.js";
 import { dropDraft, keepDraft } from "../draft.js";
 import { html } from "../html.js";
 import { Notice } from "../parts/states.js";
+import { syntaxProblem } from "../syntax.js";
 import { useLayoutEffect, useRef, useState } from "../vendor/hooks.js";
 import { Comparison } from "./key-value.js";
 
@@ -21,16 +22,6 @@ function explain({ status, message }, action) {
   if (status === 409 && action === "change") return "The key has changed since it was loaded. Nothing was written. Copy your text before you close this dialog.";
   if (status === 409) return "The key has changed since it was loaded. Nothing was written. Close this dialog to see the new version.";
   return status === 0 || status === 503 ? `The write may or may not have succeeded. ${message}` : message;
-}
-
-/** Returns why a text that should be JSON is none, or else nothing. @param {Edit} edit */
-function jsonProblem({ text, wasJson }) {
-  try {
-    if (wasJson || /^\s*(\{\s*"|\[\s*[{"])/.test(text)) JSON.parse(text);
-    return "";
-  } catch (error) {
-    return `This is not valid JSON. ${error instanceof Error ? error.message : ""}`;
-  }
 }
 
 /** @param {{begun: Edit, user: string, onDone: (key: string) => void, onClose: () => void}} props */
@@ -68,7 +59,7 @@ export function KeyEditor({ begun, user, onDone, onClose }) {
     }
   };
   const [title, verb] = WORDS[action];
-  const warning = edit.losesLease ? "This version had a lease, which is not restored. The key will never expire." : jsonProblem(edit);
+  const warning = edit.losesLease ? "This version had a lease, which is not restored. The key will never expire." : syntaxProblem(edit);
   return html`
     <dialog ref=${dialog} onClose=${close} aria-label=${title}>
       <form onSubmit=${submit}>

@@ -11,7 +11,7 @@ import { DENIED } from "./key-tree.js";
 const [FOUND_MAX, SEARCHED_MAX] = [100, 1_000_000];
 
 /** @param {string} key @param {string} text */
-function marked(key, text) {
+export function marked(key, text) {
   const at = key.toLowerCase().indexOf(text.toLowerCase());
   return at < 0 ? key : html`${key.slice(0, at)}<mark>${key.slice(at, at + text.length)}</mark>${key.slice(at + text.length)}`;
 }

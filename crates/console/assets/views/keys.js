@@ -8,7 +8,7 @@ import { KeyRange } from "../parts/table.js";
 import { go, href } from "../route.js";
 import { useLayoutEffect, useState } from "../vendor/hooks.js";
 import { KeyChanges } from "./key-changes.js";
-import { DeletedKeys } from "./key-deleted.js";
+import { DeletedKeys, LastDeletions } from "./key-deleted.js";
 import { KeyDetail } from "./key-detail.js";
 import { KeyEditor } from "./key-editor.js";
 import { KeySearch } from "./key-search.js";
@@ -49,8 +49,8 @@ const OwnRanges = ({ ranges }) => html`
   </div>
   <footer>Keys you have permission to read</footer>`;
 
-/** @param {{query: import("../route.js").Query, session: Session, user: string, access?: Access}} props */
-export function KeysView({ query, session, user, access }) {
+/** @param {{query: import("../route.js").Query, session: Session, user: string, access?: Access, verdict?: Verdict | null}} props */
+export function KeysView({ query, session, user, access, verdict }) {
   const { key = "", search = "" } = query;
   const own = ownRanges(access);
   const only = own?.length === 1 && own[0]?.endsWith("*") ? own[0].slice(0, -1) : "";
@@ -71,9 +71,16 @@ export function KeysView({ query, session, user, access }) {
   const choices = prefix ? undefined : own;
   const list = () => {
     if (choices) return html`<${OwnRanges} ranges=${choices} />`;
-    if (query.list === "deleted") return html`<${DeletedKeys} key=${JSON.stringify([prefix, round])} prefix=${prefix} chosen=${key} />`;
+    if (query.list === "deleted") return html`<${DeletedKeys} key=${JSON.stringify([prefix, search, round])} prefix=${prefix} text=${search} chosen=${key} />`;
     if (search) return html`<${KeySearch} key=${JSON.stringify([prefix, search, round])} prefix=${prefix} text=${search} chosen=${key} />`;
     return html`<${KeyTree} key=${prefix} prefix=${prefix} chosen=${key} round=${round} />`;
+  };
+  const destination = { session, verdict };
+  const detail = () => {
+    if (key) return html`<${KeyDetail} key=${key} name=${key} query=${query} round=${round} destination=${destination} setEdit=${setEdit} />`;
+    if (choices) return null;
+    if (query.list === "deleted") return html`<${LastDeletions} key=${JSON.stringify([prefix, round])} prefix=${prefix} destination=${destination} />`;
+    return html`<${KeyChanges} key=${prefix} prefix=${prefix} />`;
   };
   return html`
     <${Page} title="Keys" about=${crumbs} tools=${tools}>
@@ -81,13 +88,11 @@ export function KeysView({ query, session, user, access }) {
         <section class="card pane" aria-label="Keys">
           <div class="fields">
             <${Field} id="prefix" label="Prefix" icon="folder" hint="Prefix, such as /registry/" value=${prefix} />
-            ${query.list !== "deleted" && html`<${Field} id="search" label="Search" icon="search" hint="Search key names" value=${search} />`}
+            <${Field} id="search" label="Search" icon="search" hint="Search key names" value=${search} />
           </div>
           ${list()}
         </section>
-        ${key
-          ? html`<${KeyDetail} key=${key} name=${key} query=${query} round=${round} allowsEdits=${session.allows_edits} setEdit=${setEdit} />`
-          : !choices && html`<${KeyChanges} key=${prefix} prefix=${prefix} />`}
+        ${detail()}
       </div>
       ${edit && html`<${KeyEditor} begun=${edit} user=${user} onDone=${edited} onClose=${() => setEdit(null)} />`}
     <//>`;

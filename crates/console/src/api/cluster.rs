@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use quorate_insight::Metrics;
 use quorate_insight::doctor::{Examined, Report};
 use quorate_insight::heat::{COLUMNS, OTHERS, Span, keep_heaviest};
-use quorate_insight::operator::{EventsRequest, EventsResponse, LastDayRequest, LastDayResponse};
+use quorate_insight::operator::{
+    EventsRequest, EventsResponse, LastDayRequest, LastDayResponse, ShadowStatusRequest,
+    ShadowStatusResponse,
+};
 use quorate_insight::query::{self, Failure};
 use quorate_insight::service::{ActivityRequest, MemberActivity};
 use quorate_insight::text::escape;
@@ -67,8 +70,13 @@ pub(super) async fn overview(cluster: &impl Cluster) -> Result<Json, Failure> {
         .iter()
         .filter_map(|examined| examined.status.as_ref().ok());
     let committed = statuses.map(|status| status.raft_index).max().unwrap_or(0);
+    let mut shadow: Option<ShadowStatusResponse> = None;
+    if report.shadow.is_some() {
+        shadow = Some(query::operate(cluster, "ShadowStatus", ShadowStatusRequest {}).await?);
+    }
     Ok(json!({
         "unix_ms": now_ms,
+        "shadow": shadow,
         "cluster_id": format!("{:x}", list.header.unwrap_or_default().cluster_id),
         "members": Vec::from_iter(members.iter().map(|examined| member(examined, committed))),
         "doctor": report.to_json(),

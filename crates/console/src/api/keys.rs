@@ -1,7 +1,6 @@
 //! Calls about keys. They use etcd's API with the user's own permissions.
 use bytes::Bytes;
-use quorate_insight::operator::{DeletedKeysRequest, DeletedKeysResponse};
-use quorate_insight::query::{self, Failure, prefix_request, range};
+use quorate_insight::query::{Failure, prefix_request, range};
 use quorate_insight::text::{escape, is_separator, prefix_end};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request;
@@ -44,7 +43,7 @@ fn start_of(key: &[u8]) -> &[u8] {
 }
 
 /// Returns the first key after this one that the console tells apart from it, or [`NO_NEXT_KEY`].
-fn after(key: &[u8]) -> Vec<u8> {
+pub(super) fn after(key: &[u8]) -> Vec<u8> {
     match key.len() < KEY_BYTES_MAX {
         true => [key, &[0]].concat(),
         false => prefix_end(start_of(key)),
@@ -149,28 +148,6 @@ pub(super) async fn search(
         }
     }
     Ok(json!({"keys": matches, "searched": searched, "next": next.as_deref().map(escape)}))
-}
-
-/// Returns a page of the deleted keys with a prefix, starting at the key `from`, and the key at which the next page
-/// starts.
-pub(super) async fn deleted(
-    cluster: &impl Cluster,
-    prefix: Vec<u8>,
-    from: Vec<u8>,
-) -> Result<Json, Failure> {
-    let request = DeletedKeysRequest { prefix, from };
-    let response: DeletedKeysResponse = query::operate(cluster, "DeletedKeys", request).await?;
-    let keys = response
-        .keys
-        .iter()
-        .map(|deleted| json!({"name": key_text(&deleted.key), "revision": deleted.revision}));
-    let next = match &response.next[..] {
-        [] => None,
-        next if next.len() <= KEY_BYTES_MAX => Some(escape(next)),
-        // A request cannot carry such a long key, so the next page starts after all keys that begin like it.
-        next => Some(escape(&after(next))),
-    };
-    Ok(json!({"keys": Vec::from_iter(keys), "next": next}))
 }
 
 /// Returns an empty list of changes with the current revision, after which the page then polls for changes of the

@@ -2,6 +2,8 @@
 use quorate_insight::query::{self, Failure};
 use quorate_insight::service::HistoryRequest;
 use quorate_insight::text::escape;
+use quorate_insight::undo::undo_last_change;
+use quorate_kubernetes::Registry;
 use serde_json::{Value as Json, json};
 
 use super::Cluster;
@@ -42,6 +44,7 @@ pub(super) async fn history(
         json!({
             "editable_text": stored.map(|newest| String::from_utf8_lossy(&newest.value.0)),
             "versions": versions,
+            "undo": undo_last_change(&Registry::default(), &key, &history.versions),
             "has_more": history.has_more,
             "has_deletions": history.has_deletions,
             "compact_revision": history.compact_revision,

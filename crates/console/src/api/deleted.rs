@@ -1,0 +1,156 @@
+//! Calls about the deleted keys whose history is not compacted yet.
+use quorate_insight::deletions::{Change, Deletion, Deletions};
+use quorate_insight::operator::{DeletedKey, DeletedKeysRequest, DeletedKeysResponse};
+use quorate_insight::query::{self, Failure};
+use quorate_insight::selection::Selection;
+use quorate_insight::service::HistoryRequest;
+use quorate_insight::text::escape;
+use quorate_insight::undo::beginning_of_last_change;
+use quorate_proto::mvccpb::KeyValue;
+use serde_json::{Value as Json, json};
+
+use super::keys::after;
+use super::{Cluster, KEY_BYTES_MAX, LIST_BYTES_MAX, key_text};
+
+/// Most pages that one call reads, and most bytes of the keys that it keeps.
+const PAGES_MAX: usize = 50;
+const KEPT_BYTES_MAX: usize = 4 * LIST_BYTES_MAX;
+/// Most deletions that a preview has, and most keys that it names of each.
+const DELETIONS_MAX: usize = 3;
+const NAMED_KEYS_MAX: usize = 10;
+/// Number of the versions of a key in which the beginning of its deletion is sought.
+const VERSIONS_MAX: usize = 8;
+
+async fn page(
+    cluster: &impl Cluster,
+    prefix: &[u8],
+    from: Vec<u8>,
+) -> Result<DeletedKeysResponse, Failure> {
+    let prefix = prefix.to_vec();
+    query::operate(cluster, "DeletedKeys", DeletedKeysRequest { prefix, from }).await
+}
+
+/// Returns a page of the deleted keys with a prefix that contain `text`, ignoring case, and the key at which the next page starts.
+pub(super) async fn list(
+    cluster: &impl Cluster,
+    prefix: &[u8],
+    mut from: Vec<u8>,
+    text: &str,
+) -> Result<Json, Failure> {
+    let text = text.to_lowercase();
+    let mut keys = Vec::new();
+    for _ in 0..PAGES_MAX {
+        let response = page(cluster, prefix, from).await?;
+        for deleted in response.keys {
+            let name = key_text(&deleted.key);
+            if name.to_lowercase().contains(&text) {
+                let DeletedKey {
+                    revision, unix_ms, ..
+                } = deleted;
+                keys.push(json!({"name": name, "revision": revision, "unix_ms": unix_ms}));
+            }
+        }
+        from = response.next;
+        if from.is_empty() || !keys.is_empty() {
+            break;
+        }
+    }
+    let next = match &from[..] {
+        [] => None,
+        next if next.len() <= KEY_BYTES_MAX => Some(escape(next)),
+        // A request cannot carry such a long key, so the next page starts after all keys that begin like it.
+        next => Some(escape(&after(next))),
+    };
+    Ok(json!({"keys": keys, "next": next}))
+}
+
+/// Returns the last deletions below a prefix, the newest first, each with some of its keys and the command that undoes it.
+///
+/// `is_complete` is false if there are too many deleted keys to read. The result then has no deletions, because they could be partial.
+pub(super) async fn preview(cluster: &impl Cluster, prefix: &[u8]) -> Result<Json, Failure> {
+    let Some(mut keys) = read_all(cluster, prefix).await? else {
+        return Ok(json!({"deletions": [], "is_complete": false}));
+    };
+    keys.sort_by_key(|deleted| deleted.revision);
+    let within = Selection::Prefix(prefix.to_vec());
+    let mut shown = Vec::new();
+    for mut deletion in last_deletions(&keys) {
+        // Kubernetes marks most objects as terminating before it deletes them.
+        let marked = beginning_of_deletion(cluster, &deletion.first_key).await?;
+        deletion.first_revision = marked.unwrap_or(deletion.first_revision);
+        let selection = deletion.selection(&within);
+        let revisions = deletion.first_revision..=deletion.last_revision;
+        let is_its_key = |deleted: &&DeletedKey| {
+            revisions.contains(&deleted.revision) && selection.contains(&deleted.key)
+        };
+        let named = keys.iter().filter(is_its_key).take(NAMED_KEYS_MAX);
+        shown.push(json!({
+            "unix_ms": deletion.unix_ms,
+            "revisions": deletion.revisions(),
+            "keys": deletion.keys,
+            "first_keys": Vec::from_iter(named.map(|deleted| key_text(&deleted.key))),
+            "command": deletion.undo_command(&within),
+        }));
+    }
+    Ok(json!({"deletions": shown, "is_complete": true}))
+}
+
+/// Returns the deleted keys with a prefix, unless they are too many.
+async fn read_all(
+    cluster: &impl Cluster,
+    prefix: &[u8],
+) -> Result<Option<Vec<DeletedKey>>, Failure> {
+    let mut keys = Vec::new();
+    let mut bytes = 0;
+    let mut from = Vec::new();
+    for _ in 0..PAGES_MAX {
+        let response = page(cluster, prefix, from).await?;
+        for deleted in response.keys {
+            bytes += deleted.key.len();
+            if bytes > KEPT_BYTES_MAX || deleted.key.len() > KEY_BYTES_MAX {
+                return Ok(None);
+            }
+            keys.push(deleted);
+        }
+        from = response.next;
+        if from.is_empty() {
+            return Ok(Some(keys));
+        }
+    }
+    Ok(None)
+}
+
+/// Joins keys into deletions, and returns the last ones, the newest first. The keys are in the order of their revisions.
+fn last_deletions(keys: &[DeletedKey]) -> Vec<Deletion> {
+    let mut open = Deletions::default();
+    let mut all = Vec::new();
+    for deleted in keys {
+        let kv = KeyValue {
+            key: deleted.key.clone().into(),
+            mod_revision: deleted.revision,
+            ..KeyValue::default()
+        };
+        all.extend(open.add(&Change {
+            kv,
+            previous: None,
+            unix_ms: Some(deleted.unix_ms).filter(|ms| *ms > 0),
+        }));
+    }
+    all.extend(open.take_if(|_| true));
+    all.sort_by_key(|deletion| std::cmp::Reverse(deletion.last_revision));
+    all.truncate(DELETIONS_MAX);
+    all
+}
+
+async fn beginning_of_deletion(cluster: &impl Cluster, key: &[u8]) -> Result<Option<i64>, Failure> {
+    let request = HistoryRequest {
+        key: escape(key),
+        limit: VERSIONS_MAX,
+        is_brief: true,
+        ..HistoryRequest::default()
+    };
+    let versions = query::history(cluster, &request).await?.versions;
+    // The key may have been created again in the meantime.
+    let is_deleted = versions.first().is_some_and(|last| last.version == 0);
+    Ok(beginning_of_last_change(&versions).filter(|_| is_deleted))
+}

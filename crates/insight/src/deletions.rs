@@ -199,6 +199,14 @@ impl Deletions {
         ended
     }
 
+    /// Returns false if the version before a change is not worth a read: it is routine, or goes on with a deletion that is large already.
+    fn needs_previous(&self, change: &Change) -> bool {
+        let is_settled =
+            |open: &Deletion| open.unowned_keys >= LARGE_KEYS as u64 && !open.has_ended_at(change);
+        let goes_on = change.is_deletion() && self.open.get(&self.area_of(change)).is_some_and(is_settled);
+        !goes_on && !change.is_routine(&self.registry)
+    }
+
     /// Returns the deletions that may still grow.
     pub fn open(&self) -> impl Iterator<Item = &Deletion> {
         self.open.values()

@@ -11,7 +11,7 @@ use quorate_proto::mvccpb::KeyValue;
 use super::{Change, Deletion, Deletions, LARGE_KEYS, PAUSE_MS_MAX, parent_of};
 
 /// Most revisions, and most bytes, that one step reads.
-const STEP_REVISIONS_MAX: usize = 10_000;
+const STEP_REVISIONS_MAX: usize = 2_000;
 const STEP_BYTES_MAX: usize = 16 << 20;
 
 /// The time of a revision, as far as a member knows it.
@@ -148,8 +148,13 @@ impl Follower {
             Moment::Unknown => None,
             Moment::Missed => return Ok(Vec::new()),
         };
+        let deletions = self.deletions_of(reader, &first.key);
         // The first keys tell what kind of deletion it is, so the values of the others are not read.
-        let (sample, others) = events.split_at(events.len().min(LARGE_KEYS));
+        let sample_len = match deletions.needs_previous(&change_of(first, None, unix_ms)) {
+            true => events.len().min(LARGE_KEYS),
+            false => 0,
+        };
+        let (sample, others) = events.split_at(sample_len);
         let mut changes = Vec::new();
         for event in sample {
             let previous = reader.value_before(&event.key, revision.main)?;
@@ -158,7 +163,6 @@ impl Follower {
         if is_end_of_lease(&changes) {
             return Ok(Vec::new());
         }
-        let deletions = self.deletions_of(reader, &first.key);
         let mut ended = Vec::new();
         for mut change in changes {
             // A client has deleted the key, so it is no routine.

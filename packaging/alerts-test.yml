@@ -68,9 +68,13 @@ tests:
         eval_time: 1m
         exp_alerts:
           - exp_labels: {severity: warning, job: a, rule: quota-guard, mode: warn, prefix: /wild/}
-            exp_annotations: {summary: "The prefix /wild/ in a is at its limit (quota-guard, warn). Run `quoratectl doctor`."}
+            exp_annotations:
+              summary: "The prefix /wild/ in a is at its limit (quota-guard, warn). Run `quoratectl doctor`."
+              manual: docs/operate/limits.md#unblock-a-prefix
           - exp_labels: {severity: warning, job: b, rule: teams, mode: enforce}
-            exp_annotations: {summary: "A prefix in b is at its limit (teams, enforce). Run `quoratectl doctor`."}
+            exp_annotations:
+              summary: "A prefix in b is at its limit (teams, enforce). Run `quoratectl doctor`."
+              manual: docs/operate/limits.md#unblock-a-prefix
   - name: the foreign peer alert distinguishes lineages from clusters
     interval: 5m
     input_series:
@@ -81,9 +85,13 @@ tests:
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: critical, instance: a, kind: history}
-            exp_annotations: {summary: "a detected a peer from a different lineage. Run `quoratectl doctor`."}
+            exp_annotations:
+              summary: "a detected a peer from a different lineage. Run `quoratectl doctor`."
+              manual: docs/reference/startup.md#lineage-checks
           - exp_labels: {severity: critical, instance: b, kind: cluster}
-            exp_annotations: {summary: "b detected a peer from a different cluster. Run `quoratectl doctor`."}
+            exp_annotations:
+              summary: "b detected a peer from a different cluster. Run `quoratectl doctor`."
+              manual: docs/reference/startup.md#lineage-checks
   - name: after a week, only the member whose scrubs have stopped has an alert
     interval: 5m
     input_series:

@@ -54,6 +54,14 @@ def dashboard_queries():
     return queries
 
 
+def has_section(link):
+    """Returns true if a page of the manual has the heading that a link names."""
+    path, _, anchor = link.partition("#")
+    page = HERE.parent / path
+    headings = re.findall(r"^#+ (.*)", page.read_text(), re.M) if page.is_file() else []
+    return anchor in (heading.lower().replace(" ", "-") for heading in headings)
+
+
 def check_files(promtool, queries):
     """Returns the problems that show without a server."""
     for command in (["check", "rules", "alerts.yml"], ["test", "rules", "alerts-test.yml"]):
@@ -61,6 +69,10 @@ def check_files(promtool, queries):
             yield f"promtool {' '.join(command)} fails"
     rules, tests = (HERE / "alerts.yml").read_text(), (HERE / "alerts-test.yml").read_text()
     yield from (f"{name} fires in no test" for name in re.findall(r"alert: (\w+)", rules) if f'alertname="{name}"' not in tests)
+    for rule in rules.split("- alert: ")[1:]:
+        link = re.search(r"manual: (.*)", rule)
+        if not link or not has_section(link[1]):
+            yield f"{rule.split()[0]} leads to no section of the manual"
     documented = set(re.findall(r"^\| `(\w+)`", (HERE.parent / "docs/reference/metrics.md").read_text(), re.M))
     shown = metrics_in(" ".join(queries))
     yield from (f"{name} is not in docs/reference/metrics.md" for name in sorted((shown | metrics_in(rules)) - documented))

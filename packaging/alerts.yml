@@ -48,7 +48,7 @@ groups:
           severity: critical
         annotations:
           summary: "Shadow {{ $labels.instance }} stopped following its source cluster because their data differs. Run `quoratectl shadow status`."
-          manual: docs/reference/shadow.md#states
+          manual: docs/reference/shadow.md#a-shadow-has-stopped
       - alert: QuorateShadowBehind
         expr: quorate_shadow_lag_seconds > 60 unless on (job, instance) quorate_shadow_state{state="stopped"} == 1
         for: 5m

@@ -1,7 +1,8 @@
 //! Joins the deletions of keys into the acts that people remember, such as the deletion of a namespace.
 //!
 //! Deletions belong together if they are in one revision, or if they are in one *area* and follow each other closely. An area is a
-//! namespace of Kubernetes, a resource outside the namespaces, or else the first segment of the keys.
+//! namespace of Kubernetes, a resource outside the namespaces, or else the first segment of the keys. Revisions that delete several keys
+//! join only each other, so that the routine of an application does not become part of a range deletion.
 //!
 //! The deletion of a namespace or a definition has an exact beginning and end: it is marked as terminating, and its key is deleted.
 mod follower;
@@ -42,6 +43,8 @@ pub struct Change {
     pub previous: Option<KeyValue>,
     /// Its approximate time in milliseconds since 1970, if that is known.
     pub unix_ms: Option<u64>,
+    /// True if a client has deleted several keys in its revision. [`Change::mark_bulk`] sets it.
+    pub is_bulk: bool,
 }
 
 /// Deletions that belong together.
@@ -76,6 +79,8 @@ pub struct Deletion {
     /// The namespace that has all its keys, if there is one.
     namespace: Option<Container>,
     has_one_key: bool,
+    /// True while all its objects have owners, so that it may be the work of controllers.
+    is_all_owned: bool,
     /// False if it had begun before the first change that was added.
     has_beginning: bool,
 }
@@ -93,6 +98,8 @@ pub struct Deletions {
 enum Area {
     Container(Container),
     Prefix(Vec<u8>),
+    /// The revisions that delete several keys, of which the first has this prefix.
+    Bulk(Vec<u8>),
 }
 
 impl Change {
@@ -112,7 +119,33 @@ impl Change {
             },
             previous: previous.map(decode),
             unix_ms,
+            is_bulk: false,
         }
+    }
+
+    /// Marks the changes of one revision if they delete several keys. Keys that all had the same lease have ended with it instead.
+    pub fn mark_bulk(changes: &mut [Self]) {
+        let deletions = changes.iter().filter(|change| change.is_deletion());
+        let leases = Vec::from_iter(deletions.map(Self::previous_lease));
+        let is_end_of_lease = leases
+            .iter()
+            .all(|lease| *lease != 0 && *lease == leases[0]);
+        for change in changes {
+            change.is_bulk = leases.len() > 1 && !is_end_of_lease;
+        }
+    }
+
+    fn previous_lease(&self) -> i64 {
+        self.previous.as_ref().map_or(0, |kv| kv.lease)
+    }
+
+    /// Returns true if the version before it is an object with an owner.
+    fn was_owned(&self) -> bool {
+        let identity = self
+            .previous
+            .as_ref()
+            .and_then(|kv| Identity::of(&kv.value));
+        identity.is_some_and(|identity| !identity.owners.is_empty())
     }
 
     /// Returns true if it has deleted its key.
@@ -121,10 +154,10 @@ impl Change {
         self.kv.version == 0
     }
 
-    /// Returns true if its key has a lease, had one, or is an event of Kubernetes. Such keys come and go all the time.
+    /// Returns true if its key has a lease, had one and was not deleted in bulk, or is an event of Kubernetes. Such keys come and go all the time.
     #[must_use]
     pub fn is_routine(&self, registry: &Registry) -> bool {
-        let had_lease = self.previous.as_ref().is_some_and(|kv| kv.lease != 0);
+        let had_lease = self.previous_lease() != 0 && !self.is_bulk;
         let object = registry.parse(&self.kv.key);
         self.kv.lease != 0 || had_lease || object.is_some_and(|object| object.is_event())
     }
@@ -172,7 +205,9 @@ impl Deletions {
         let area = self.area_of(change);
         let mut ended = None;
         if let Some(open) = self.open.get(&area) {
-            let is_another = container.is_some() && change.begins_deletion();
+            // A person deletes an object without an owner, and controllers follow.
+            let is_of_person = container.is_some() || (open.is_all_owned && !change.was_owned());
+            let is_another = is_of_person && change.begins_deletion() && !change.is_bulk;
             let is_same_revision = open.last_revision == change.kv.mod_revision;
             if !is_same_revision && (is_another || open.has_ended_at(change)) {
                 ended = self.open.remove(&area);
@@ -188,7 +223,7 @@ impl Deletions {
         let deletion = open.or_insert_with(new);
         let is_own_container = container.clone().map(Area::Container).as_ref() == Some(&area);
         let began_in_this_revision = deletion.first_revision == change.kv.mod_revision;
-        // A range deletion may have a container among its keys, and Kubernetes has no part in that.
+        // A container that is deleted without a mark has not been deleted by Kubernetes.
         if is_own_container && !(change.is_deletion() && began_in_this_revision) {
             deletion.has_beginning &= deletion.container.is_some() || began_in_this_revision;
             deletion.container = container;
@@ -203,7 +238,8 @@ impl Deletions {
     fn needs_previous(&self, change: &Change) -> bool {
         let is_settled =
             |open: &Deletion| open.unowned_keys >= LARGE_KEYS as u64 && !open.has_ended_at(change);
-        let goes_on = change.is_deletion() && self.open.get(&self.area_of(change)).is_some_and(is_settled);
+        let open = self.open.get(&self.area_of(change));
+        let goes_on = change.is_deletion() && open.is_some_and(is_settled);
         !goes_on && !change.is_routine(&self.registry)
     }
 
@@ -225,10 +261,11 @@ impl Deletions {
         {
             return area.clone();
         }
+        if change.is_bulk {
+            return Area::Bulk(first_segment(key));
+        }
         let Some(object) = self.registry.parse(key) else {
-            let end = key.iter().skip(1).position(|byte| is_separator(*byte));
-            let len = end.map_or(0, |end| end + 2).min(PREFIX_BYTES_MAX);
-            return Area::Prefix(key[..len].to_vec());
+            return Area::Prefix(first_segment(key));
         };
         let is_terminating = |area: &Area| self.open.get(area).is_some_and(|d| !d.is_finished);
         let definition = object.definition().map(Area::Container);
@@ -258,6 +295,7 @@ impl Deletion {
             common_len: change.kv.key.len(),
             namespace,
             has_one_key: true,
+            is_all_owned: true,
             has_beginning: change.begins_deletion(),
         }
     }
@@ -270,6 +308,8 @@ impl Deletion {
         let common = self.first_key[..self.common_len].iter().zip(key);
         self.common_len = common.take_while(|(a, b)| a == b).count();
         self.namespace.take_if(|own| Some(&*own) != namespace);
+        let was_owned = change.was_owned();
+        self.is_all_owned &= was_owned;
         if !change.is_deletion() {
             return;
         }
@@ -277,8 +317,7 @@ impl Deletion {
         let previous = change.previous.as_ref();
         if previous.is_none_or(|kv| kv.create_revision < self.first_revision) {
             self.old_keys += count;
-            let identity = previous.and_then(|kv| Identity::of(&kv.value));
-            if identity.is_none_or(|identity| identity.owners.is_empty()) {
+            if !was_owned {
                 self.unowned_keys += count;
             }
         }
@@ -395,9 +434,12 @@ impl Deletion {
         let before = self.first_revision - 1;
         let last = self.last_revision;
         let revisions = format!("--to-revision {before} --until-revision {last}");
-        if self.container.is_some() && !(self.is_finished && self.has_beginning) {
-            // Without revisions, the command searches for the beginning of a container's deletion.
-            format!("quoratectl undo {keys}")
+        if self.container.is_some() {
+            // Without revisions, the command searches for the beginning of the deletion.
+            match self.is_finished && self.has_beginning {
+                true => format!("quoratectl undo {keys} {revisions}"),
+                false => format!("quoratectl undo {keys}"),
+            }
         } else if self.first_revision == last {
             // A transaction is undone as a whole.
             format!("quoratectl rollback {keys} {revisions}")
@@ -422,6 +464,13 @@ impl DeletionExtent {
         }
         lines
     }
+}
+
+/// Returns a key up to the end of its first segment. That is empty if it has only one.
+fn first_segment(key: &[u8]) -> Vec<u8> {
+    let end = key.iter().skip(1).position(|byte| is_separator(*byte));
+    let len = end.map_or(0, |end| end + 2).min(PREFIX_BYTES_MAX);
+    key[..len].to_vec()
 }
 
 /// Returns a key up to its last separator.

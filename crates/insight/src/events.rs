@@ -180,6 +180,7 @@ pub fn merge(members: impl IntoIterator<Item = (String, Vec<Event>)>) -> Vec<Eve
         }
         merged[position].members.push(name);
     }
+    drop_partial_deletions(&mut merged);
     for event in &mut merged {
         event.members.sort();
         if let Some(deletion) = &event.deletion {
@@ -188,6 +189,21 @@ pub fn merge(members: impl IntoIterator<Item = (String, Vec<Event>)>) -> Vec<Eve
         }
     }
     merged
+}
+
+/// Drops each deletion that is the end of an earlier one, as a member sees it that has restarted meanwhile.
+fn drop_partial_deletions(events: &mut Vec<Event>) {
+    let mut first_by_last = BTreeMap::new();
+    for deletion in events.iter().filter_map(|event| event.deletion.as_ref()) {
+        let first = first_by_last
+            .entry(deletion.last_revision)
+            .or_insert(i64::MAX);
+        *first = deletion.first_revision.min(*first);
+    }
+    events.retain(|event| {
+        let deletion = event.deletion.as_ref();
+        deletion.is_none_or(|own| first_by_last[&own.last_revision] == own.first_revision)
+    });
 }
 
 impl Event {
@@ -241,6 +257,21 @@ mod tests {
         let all = merge(views.map(|event| (String::new(), vec![event])));
         let found = Vec::from_iter(all.iter().map(|e| (&*e.text, &*e.command)));
         assert_eq!(found, [("alice deleted up to 9", "until 9")]);
+    }
+
+    #[test]
+    fn end_of_a_deletion_is_no_further_event() {
+        let seen = |first_revision: i64| Event {
+            id: first_revision.to_string(),
+            deletion: Some(DeletionExtent {
+                first_revision,
+                last_revision: 450,
+                ..DeletionExtent::default()
+            }),
+            ..Event::default()
+        };
+        let all = merge([(String::new(), vec![seen(300), seen(5)])]);
+        assert_eq!(Vec::from_iter(all.iter().map(|event| &*event.id)), ["5"]);
     }
 
     #[test]

@@ -124,22 +124,28 @@ async fn read_all(
 fn last_deletions(keys: &[DeletedKey]) -> Vec<Deletion> {
     let mut open = Deletions::default();
     let mut all = Vec::new();
-    for deleted in keys {
-        let kv = KeyValue {
-            key: deleted.key.clone().into(),
-            mod_revision: deleted.revision,
-            ..KeyValue::default()
-        };
-        all.extend(open.add(&Change {
-            kv,
-            previous: None,
-            unix_ms: Some(deleted.unix_ms).filter(|ms| *ms > 0),
-        }));
+    for revision in keys.chunk_by(|a, b| a.revision == b.revision) {
+        let mut changes = Vec::from_iter(revision.iter().map(change_of));
+        Change::mark_bulk(&mut changes);
+        all.extend(changes.iter().filter_map(|change| open.add(change)));
     }
     all.extend(open.take_if(|_| true));
     all.sort_by_key(|deletion| std::cmp::Reverse(deletion.last_revision));
     all.truncate(DELETIONS_MAX);
     all
+}
+
+fn change_of(deleted: &DeletedKey) -> Change {
+    let kv = KeyValue {
+        key: deleted.key.clone().into(),
+        mod_revision: deleted.revision,
+        ..KeyValue::default()
+    };
+    Change {
+        kv,
+        unix_ms: Some(deleted.unix_ms).filter(|ms| *ms > 0),
+        ..Change::default()
+    }
 }
 
 async fn beginning_of_deletion(cluster: &impl Cluster, key: &[u8]) -> Result<Option<i64>, Failure> {

@@ -149,34 +149,42 @@ impl Follower {
             Moment::Missed => return Ok(Vec::new()),
         };
         let deletions = self.deletions_of(reader, &first.key);
-        // The first keys tell what kind of deletion it is, so the values of the others are not read.
-        let sample_len = match deletions.needs_previous(&change_of(first, None, unix_ms)) {
-            true => events.len().min(LARGE_KEYS),
-            false => 0,
+        let like_first = Change {
+            is_bulk: events.len() > 1,
+            ..change_of(first, None, unix_ms)
         };
-        let (sample, others) = events.split_at(sample_len);
-        let mut changes = Vec::new();
-        for event in sample {
-            let previous = reader.value_before(&event.key, revision.main)?;
-            changes.push(change_of(event, previous, unix_ms));
+        let needs_previous = deletions.needs_previous(&like_first);
+        // Of a large revision, an even sample tells whether it is the end of a lease.
+        let stride = events.len().div_ceil(LARGE_KEYS);
+        let mut sample = Vec::new();
+        for event in events.iter().step_by(stride) {
+            let previous = needs_previous.then(|| reader.value_before(&event.key, revision.main));
+            sample.push(change_of(event, previous.transpose()?.flatten(), unix_ms));
         }
-        if is_end_of_lease(&changes) {
+        Change::mark_bulk(&mut sample);
+        if stride == 1 {
+            return Ok(sample
+                .iter()
+                .filter_map(|change| deletions.add(change))
+                .collect());
+        }
+        if !sample[0].is_bulk {
             return Ok(Vec::new());
-        }
-        let mut ended = Vec::new();
-        for mut change in changes {
-            // A client has deleted the key, so it is no routine.
-            if let Some(previous) = &mut change.previous {
-                previous.lease = 0;
-            }
-            ended.extend(deletions.add(&change));
         }
         let are_siblings = |a: &&EventRecord, b: &&EventRecord| {
             a.kind == b.kind && parent_of(&a.key) == parent_of(&b.key)
         };
-        for siblings in others.chunk_by(are_siblings) {
-            let change = change_of(siblings[0], None, unix_ms);
-            ended.extend(deletions.add_siblings(&change, siblings.len() as u64));
+        let mut ended = Vec::new();
+        for siblings in events.chunk_by(are_siblings) {
+            // The first and the last one show how much of their keys they share.
+            let others = siblings.len() as u64 - 1;
+            for (event, count) in [(siblings[0], 1), (siblings[siblings.len() - 1], others)] {
+                let change = Change {
+                    is_bulk: true,
+                    ..change_of(event, None, unix_ms)
+                };
+                ended.extend(deletions.add_siblings(&change, count));
+            }
         }
         Ok(ended)
     }
@@ -217,11 +225,4 @@ impl Follower {
 
 fn change_of(event: &EventRecord, previous: Option<Bytes>, unix_ms: Option<u64>) -> Change {
     Change::of_records(event.revision.main, event.record.clone(), previous, unix_ms)
-}
-
-/// Returns true if all keys of a revision had the same lease, as when that has expired.
-fn is_end_of_lease(changes: &[Change]) -> bool {
-    let lease_of = |change: &Change| change.previous.as_ref().map_or(0, |kv| kv.lease);
-    let lease = changes.first().map_or(0, lease_of);
-    lease != 0 && changes.iter().all(|change| lease_of(change) == lease)
 }

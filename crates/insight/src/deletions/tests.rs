@@ -1,6 +1,7 @@
 use super::*;
 
 const INTACT: &str = r#"{"metadata":{"uid":"u"}}"#;
+const OWNED: &str = r#"{"metadata":{"uid":"u","ownerReferences":[{"uid":"o"}]}}"#;
 const TERMINATING: &str = r#"{"metadata":{"uid":"u","deletionTimestamp":"t"}}"#;
 
 /// Returns the deletions of a script, each as its number of keys and its command. A line has the revision, the second, a verb and the key.
@@ -14,7 +15,11 @@ fn deletions_of(script: &str) -> Vec<String> {
             continue;
         };
         let value = if verb == "mark" { TERMINATING } else { INTACT };
-        let unseen = if verb == "end" { TERMINATING } else { INTACT };
+        let unseen = match verb {
+            "end" => TERMINATING,
+            "collect" => OWNED,
+            _ => INTACT,
+        };
         let previous = KeyValue {
             value: values.insert(key, value).unwrap_or(unseen).into(),
             lease: (verb == "expire").into(),
@@ -31,6 +36,7 @@ fn deletions_of(script: &str) -> Vec<String> {
             kv,
             previous: Some(previous),
             unix_ms: second.parse().ok().map(|second: u64| second * 1_000),
+            is_bulk: verb == "bulk",
         }));
     }
     all.extend(deletions.take_if(|_| true));
@@ -155,7 +161,6 @@ fn namespace_that_was_brought_back_while_terminating_takes_no_later_deletions() 
 
 #[test]
 fn queues_and_controllers_make_no_large_deletion() {
-    let owned = r#"{"metadata":{"uid":"u","ownerReferences":[{"uid":"o"}]}}"#;
     let is_large = |previous_of: &dyn Fn(i64) -> (i64, &'static str)| {
         let mut deletions = Deletions::default();
         for revision in 1_000..1_200 {
@@ -174,13 +179,33 @@ fn queues_and_controllers_make_no_large_deletion() {
                 kv,
                 previous: Some(previous),
                 unix_ms: Some(0),
+                is_bulk: false,
             });
         }
         deletions.open().any(|deletion| deletion.is_large(5_000))
     };
     assert!(is_large(&|_| (5, INTACT)));
     assert!(!is_large(&|revision| (revision - 10, INTACT)));
-    assert!(!is_large(&|_| (5, owned)));
-    let with_owner = |revision| (5, if revision == 1_000 { INTACT } else { owned });
+    assert!(!is_large(&|_| (5, OWNED)));
+    let with_owner = |revision| (5, if revision == 1_000 { INTACT } else { OWNED });
     assert!(is_large(&with_owner));
+}
+
+#[test]
+fn range_and_owner_do_not_join_the_routine_before_them() {
+    let script = "
+        2 0 del /a/jobs/1
+        3 1 bulk /a/config/1
+        3 1 bulk /a/config/2
+        4 2 del /a/jobs/2
+        5 3 collect /registry/pods/shop/old
+        6 4 del /registry/deployments/shop/d
+        7 5 collect /registry/pods/shop/new";
+    let expected = [
+        "2: '/a/jobs/' from 1 to 4",
+        "2: '/a/config/' from 2 to 3",
+        "1: --exact '/registry/pods/shop/old' from 4 to 5",
+        "2: --namespace 'shop' from 5 to 7",
+    ];
+    assert_eq!(deletions_of(script), expected);
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use quorate_archive::{
     Archive, BaseName, Catalog, Chain, Error, Fault, Plan, Replay, ReplayOptions, Scanned, Scope,
-    Selector, Stage, Target,
+    Selector, Stage, Target, TimelineCatalog,
 };
 use quorate_bucket::Settings;
 use quorate_core::{ApplyError, humanized};
@@ -104,7 +104,7 @@ impl Location {
     }
 
     /// Opens the archive and loads its catalog. Fails if it has no timeline.
-    fn open(self) -> Outcome<Opened> {
+    pub(in crate::run) fn open(self) -> Outcome<Opened> {
         let opened = self.settings.open(&|name| std::env::var(name).ok());
         let (archive, _) = opened.map_err(|error| Failure::bad_args(error.to_string()))?;
         show_progress("listing the archive");
@@ -167,6 +167,38 @@ impl Opened {
         };
         print_error(String::from_utf8_lossy(&listing::table(self)?).trim_end());
         Err(Failure::error(format!("{error}{hint}")))
+    }
+
+    /// Returns the timeline of `--timeline`, or else the newest one of a cluster, with its chains. The oldest is first.
+    pub(in crate::run) fn newest_chains(
+        &self,
+        cluster_id: u64,
+    ) -> Outcome<(&TimelineCatalog, Vec<&Chain>)> {
+        let scope = Scope {
+            selector: self.selector,
+            cluster_id: self.selector.is_none().then_some(cluster_id),
+            now_ms: None,
+        };
+        let timeline = match self.catalog.plan(&self.archive, Target::Latest, scope) {
+            // Its end cannot be restored, but its earlier parts can be read.
+            Err(error @ (Error::MissingEntries { .. } | Error::Object { .. })) => {
+                let is_wanted = |chain: &&Chain| match self.selector {
+                    Some(selector) => selector.timeline == chain.timeline.id,
+                    None => self.catalog.is_of(chain, cluster_id),
+                };
+                let chains = self.catalog.timelines.iter().flat_map(|all| &all.chains);
+                let newest = chains
+                    .filter(is_wanted)
+                    .max_by_key(|chain| chain.timeline.id);
+                newest.ok_or_else(|| failure(error))?.timeline
+            }
+            Err(_) => self.plan(Target::Latest, Some(cluster_id))?.chain.timeline,
+            Ok(plan) => plan.chain.timeline,
+        };
+        let mut catalogs = self.catalog.timelines.iter();
+        let catalog = catalogs.find(|catalog| catalog.timeline == timeline);
+        let catalog = catalog.expect("a chain is in its timeline");
+        Ok((catalog, catalog.branches(&self.archive).map_err(failure)?))
     }
 
     /// Ends a check of the archive. Fails if it found any `problems`, or if `backup restore` would fail with the same flags.

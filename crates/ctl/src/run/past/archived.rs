@@ -1,16 +1,17 @@
-//! Reads the changes in the archive of the continuous backup.
+//! Reads the changes in the archive of the continuous backup. It goes on after a gap or a damaged object, and records those.
 
 use std::ops::ControlFlow;
+use std::path::Path;
 
-use quorate_archive::{BaseName, Checkpoint, Fault, Scanned, Target};
+use quorate_archive::{BaseName, Chain, Fault, Scanned};
 use quorate_core::quorate_mvcc::Error;
 use quorate_insight::deletions::Change;
 use quorate_insight::selection::Selection;
 use quorate_proto::etcdserverpb::ResponseHeader;
 
-use super::Visitor;
+use super::{Reading, Visitor};
 use crate::failure::{Failure, Outcome};
-use crate::run::backup::opened::{Location, Opened, temp_dir};
+use crate::run::backup::opened::{Location, Opened, on_thread, temp_dir};
 use crate::terminal::print_error;
 
 /// The changes to read.
@@ -18,84 +19,115 @@ pub(super) struct Wanted {
     pub(super) selection: Selection,
     /// A header of the cluster. Later revisions are not read.
     pub(super) now: ResponseHeader,
-    pub(super) from_revision: i64,
     /// Time before which no change is needed, in milliseconds since 1970.
     pub(super) since_ms: u64,
 }
 
-/// The part of the archive that was read.
-pub(super) struct Found {
-    /// The moment before its first change.
-    pub(super) base: Checkpoint,
-    /// True if the archive has an earlier base.
-    pub(super) has_earlier: bool,
-    pub(super) last_revision: i64,
-}
-
-/// Shows `visitor` the changes after the newest base that precedes the wanted ones, up to the end of the archive.
+/// Continues a reading up to the end of the archive.
 pub(super) async fn read<V: Visitor>(
     location: Location,
     wanted: Wanted,
-    mut visitor: V,
-) -> Outcome<(V, Found)> {
+    mut reading: Reading<V>,
+) -> Outcome<Reading<V>> {
     let temp = temp_dir(&std::env::temp_dir())?;
     let dir = temp.path().to_owned();
-    let scan = move |opened: &Opened| {
-        let chain = opened
-            .plan(Target::Latest, Some(wanted.now.cluster_id))?
-            .chain;
-        let precedes = |base: &BaseName| {
-            base.end.revision < wanted.from_revision || base.end.time_ms <= wanted.since_ms
-        };
-        let base = chain.bases_backwards().find(precedes);
-        let base = base.unwrap_or(chain.first_base);
-        let mut timelines = opened.catalog.timelines.iter();
-        if timelines.any(|catalog| catalog.timeline == chain.timeline && catalog.is_suspect(&base))
-        {
-            print_error(&format!("Warning: the base snapshot {}", Fault::Suspect));
+    on_thread(move || {
+        let opened = location.open();
+        let read = opened.and_then(|opened| reading.read_timeline(&opened, &wanted, &dir));
+        reading.note_error(read);
+        Ok(reading)
+    })
+    .await
+}
+
+impl<V: Visitor> Reading<V> {
+    fn note_error(&mut self, outcome: Outcome) {
+        if let Err(failure) = outcome {
+            self.reach.archive_error = Some(failure.message.unwrap_or_default());
         }
+    }
+
+    /// Reads the cluster's newest timeline, from the last base before the wanted changes on.
+    fn read_timeline(&mut self, opened: &Opened, wanted: &Wanted, dir: &Path) -> Outcome {
+        let (timeline, chains) = opened.newest_chains(wanted.now.cluster_id)?;
+        let mut bases = Vec::new();
+        for chain in chains {
+            let own = Vec::from_iter(chain.bases_backwards());
+            bases.extend(own.into_iter().rev().map(|base| (chain, base)));
+        }
+        let precedes =
+            |base: &BaseName| base.end.revision < self.next || base.end.time_ms <= wanted.since_ms;
+        let first = bases.iter().rposition(|(_, base)| precedes(base));
+        let Some((_, first_base)) = bases.get(first.unwrap_or(0)) else {
+            return Ok(());
+        };
+        if self.reach.archive_from_ms.is_none() {
+            self.reach.archive_from_ms = Some(first_base.end.time_ms);
+            self.reach.has_earlier = first > Some(0);
+        }
+        if first.is_some() {
+            self.next = self.next.max(first_base.end.revision + 1);
+        }
+        for &(chain, base) in &bases[first.unwrap_or(0)..] {
+            // A base is needed only where the scan from an earlier one has ended.
+            let is_needed = self.next <= chain.end().revision.min(wanted.now.revision);
+            let has_failed_after =
+                self.reach.archive_error.is_some() && base.end.revision + 1 < self.next;
+            if !is_needed || has_failed_after || base.end.revision >= wanted.now.revision {
+                continue;
+            }
+            if timeline.is_suspect(&base) {
+                print_error(&format!("Warning: the base snapshot {}", Fault::Suspect));
+            }
+            self.skip_to(base.end.revision + 1);
+            let scanned = self.scan(opened, chain, base, wanted, dir);
+            self.note_error(scanned);
+        }
+        Ok(())
+    }
+
+    /// Reads the changes from a base to the end of its chain.
+    fn scan(
+        &mut self,
+        opened: &Opened,
+        chain: &Chain,
+        base: BaseName,
+        wanted: &Wanted,
+        dir: &Path,
+    ) -> Outcome {
         let mut visited = Ok(());
-        let last_revision = opened.scan(&chain, base, &dir, &mut |scanned| {
-            visited = visit_revision(scanned, &wanted, &mut visitor);
-            let is_last = scanned.reader.current_revision() >= wanted.now.revision;
-            match visited.is_err() || is_last {
+        opened.scan(chain, base, dir, &mut |scanned| {
+            visited = self.visit(scanned, &wanted.selection);
+            match visited.is_err() || self.next > wanted.now.revision {
                 true => ControlFlow::Break(()),
                 false => ControlFlow::Continue(()),
             }
         })?;
-        visited.map_err(|error| Failure::error(error.to_string()))?;
-        let found = Found {
-            base: base.end,
-            has_earlier: base != chain.first_base,
-            last_revision,
-        };
-        Ok((visitor, found))
-    };
-    location.read(scan).await
-}
+        visited.map_err(|error| Failure::error(error.to_string()))
+    }
 
-/// Shows `visitor` the wanted changes of the revision that was just applied.
-fn visit_revision(
-    scanned: Scanned<'_>,
-    wanted: &Wanted,
-    visitor: &mut impl Visitor,
-) -> Result<(), Error> {
-    let revision = scanned.reader.current_revision();
-    if !(wanted.from_revision..=wanted.now.revision).contains(&revision) {
-        return Ok(());
-    }
-    for events in scanned.reader.history(revision, revision + 1, 1, 1)? {
-        let events = events.events.iter();
-        for event in events.filter(|event| wanted.selection.contains(&event.key)) {
-            let previous = scanned.reader.value_before(&event.key, revision)?;
-            let record = event.record.clone();
-            visitor.visit(Change::of_records(
-                revision,
-                record,
-                previous,
-                Some(scanned.time_ms),
-            ));
+    /// Shows the visitor the selected changes of the revision that was just applied, unless it has seen them.
+    fn visit(&mut self, scanned: Scanned<'_>, selection: &Selection) -> Result<(), Error> {
+        let revision = scanned.reader.current_revision();
+        if revision < self.next {
+            return Ok(());
         }
+        let mut changes = Vec::new();
+        for events in scanned.reader.history(revision, revision + 1, 1, 1)? {
+            let events = events.events.iter();
+            for event in events.filter(|event| selection.contains(&event.key)) {
+                let previous = scanned.reader.value_before(&event.key, revision)?;
+                let record = event.record.clone();
+                changes.push(Change::of_records(
+                    revision,
+                    record,
+                    previous,
+                    Some(scanned.time_ms),
+                ));
+            }
+        }
+        self.visitor.visit_revision(changes);
+        self.next = revision + 1;
+        Ok(())
     }
-    Ok(())
 }

@@ -20,11 +20,27 @@ use crate::failure::Outcome;
 use crate::terminal::{escape_line, show_progress};
 
 /// Revision of the first write of a cluster.
-const FIRST_WRITE: i64 = 2;
+pub(super) const FIRST_WRITE: i64 = 2;
 
 /// Takes in changes. It moves to another thread while the archive is read.
 pub(super) trait Visitor: Send + 'static {
     fn visit(&mut self, change: Change);
+
+    /// Takes in all selected changes of a revision.
+    fn visit_revision(&mut self, mut changes: Vec<Change>) {
+        Change::mark_bulk(&mut changes);
+        for change in changes {
+            self.visit(change);
+        }
+    }
+}
+
+/// A reading in progress.
+struct Reading<V> {
+    visitor: V,
+    /// First revision that the visitor has not been shown.
+    next: i64,
+    reach: Reach,
 }
 
 /// The past of some keys of a cluster.
@@ -36,7 +52,7 @@ pub(super) struct Past<'a> {
 }
 
 /// The part of the past that was read.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Reach {
     /// First and last of the wanted revisions that nothing had. If there were several such ranges, it covers all.
     pub(super) missing: Option<(i64, i64)>,
@@ -44,6 +60,8 @@ pub(super) struct Reach {
     pub(super) archive_from_ms: Option<u64>,
     /// True if the archive has earlier changes than those that were read.
     pub(super) has_earlier: bool,
+    /// The reason if the archive, or a part of it, could not be read.
+    pub(super) archive_error: Option<String>,
 }
 
 /// Returns a current response header, from a linearizable read of the keys. So it fails if the user may not read them.
@@ -90,54 +108,49 @@ impl<'a> Past<'a> {
         self.read_from(next, location, since_ms, visitor).await
     }
 
-    /// Works like [`Self::read`], but begins in the archive if anything is compacted.
-    pub(super) async fn read_archive<V: Visitor>(
+    /// Leaves out the changes after a revision.
+    pub(super) fn end_at(&mut self, revision: i64) {
+        self.now.revision = self.now.revision.min(revision);
+    }
+
+    /// Shows `visitor` the changes from revision `next` on. Of the archive, it may leave out those before `since_ms`.
+    pub(super) async fn read_from<V: Visitor>(
         &self,
+        next: i64,
         location: Option<&Location>,
         since_ms: u64,
         visitor: V,
     ) -> Outcome<(V, Reach)> {
-        self.read_from(FIRST_WRITE, location, since_ms, visitor)
-            .await
-    }
-
-    async fn read_from<V: Visitor>(
-        &self,
-        mut next: i64,
-        location: Option<&Location>,
-        since_ms: u64,
-        mut visitor: V,
-    ) -> Outcome<(V, Reach)> {
-        let mut reach = Reach::default();
-        while let Some(compacted) = watched::read(self, &mut next, &mut visitor).await? {
+        let reach = Reach::default();
+        let mut reading = Reading {
+            visitor,
+            next,
+            reach,
+        };
+        while let Some(compacted) = watched::read(self, &mut reading).await? {
             if let Some(location) = location {
                 let wanted = Wanted {
                     selection: self.selection.clone(),
                     now: self.now,
-                    from_revision: next,
                     since_ms,
                 };
-                let found;
-                (visitor, found) = archived::read(location.clone(), wanted, visitor).await?;
-                if reach.archive_from_ms.is_none() {
-                    reach.archive_from_ms = Some(found.base.time_ms);
-                    reach.has_earlier = found.has_earlier;
-                }
-                if found.base.time_ms > since_ms {
-                    reach.miss(next, found.base.revision);
-                }
-                next = next.max(found.last_revision + 1);
+                reading = archived::read(location.clone(), wanted, reading).await?;
             }
-            reach.miss(next, compacted - 1);
-            next = next.max(compacted);
+            reading.skip_to(compacted.min(self.now.revision + 1));
         }
         show_progress("");
-        Ok((visitor, reach))
+        Ok((reading.visitor, reading.reach))
     }
 
     /// Returns the sentences that say what could not be read, if there is anything.
-    pub(super) async fn describe_missing(&self, reach: Reach) -> Option<String> {
+    pub(super) async fn describe_missing(&self, reach: &Reach) -> Option<String> {
         let (first, last) = reach.missing?;
+        if let Some(error) = &reach.archive_error {
+            return Some(format!(
+                "Some of the revisions {first} to {last} are compacted, and the archive cannot be read there: {}",
+                escape_line(error)
+            ));
+        }
         let Some(from_ms) = reach.archive_from_ms else {
             let url = match archive_url(self.ctx).await {
                 Some(url) => format!(" The member writes it to {}.", escape_line(&url)),
@@ -155,11 +168,13 @@ impl<'a> Past<'a> {
     }
 }
 
-impl Reach {
-    fn miss(&mut self, first: i64, last: i64) {
-        if first <= last {
-            let earliest = self.missing.map_or(first, |(earliest, _)| earliest);
-            self.missing = Some((earliest, last));
+impl<V> Reading<V> {
+    /// Goes on at a revision, and records those before it as missing.
+    fn skip_to(&mut self, revision: i64) {
+        if self.next < revision {
+            let first = self.reach.missing.map_or(self.next, |(first, _)| first);
+            self.reach.missing = Some((first, revision - 1));
+            self.next = revision;
         }
     }
 }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use quorate_client::CallError;
 use quorate_insight::deletions::Change;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{
@@ -10,7 +9,7 @@ use quorate_proto::etcdserverpb::{
 };
 use tokio::time::timeout;
 
-use super::{Past, Visitor};
+use super::{Past, Reading, Visitor};
 use crate::failure::{Failure, Outcome};
 use crate::run::invocation::to_failure;
 use crate::terminal::{escape_line, show_progress};
@@ -18,12 +17,12 @@ use crate::terminal::{escape_line, show_progress};
 /// Silence after which the member is asked for its progress. It responds only once the watch has caught up.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Shows `visitor` the changes from revision `next` on, and advances `next`. Returns the compact revision if that is in the way.
+/// Continues a reading up to the last wanted revision. Returns the compact revision if that is in the way.
 pub(super) async fn read(
     past: &Past<'_>,
-    next: &mut i64,
-    visitor: &mut impl Visitor,
+    reading: &mut Reading<impl Visitor>,
 ) -> Outcome<Option<i64>> {
+    let Reading { visitor, next, .. } = reading;
     let last = past.now.revision;
     if *next > last {
         return Ok(None);
@@ -49,7 +48,12 @@ pub(super) async fn read(
             send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
             continue;
         };
-        let received = received.map_err(|status| to_failure(CallError::Status(status)))?;
+        let received = received.map_err(|status| {
+            let cause = escape_line(status.message());
+            Failure::error(format!(
+                "the member has stopped sending its history; run the command again: {cause}"
+            ))
+        })?;
         let response = received.ok_or_else(|| Failure::error("the member has ended the watch"))?;
         if response.compact_revision > 0 {
             return Ok(Some(response.compact_revision));
@@ -58,17 +62,24 @@ pub(super) async fn read(
         } else if response.events.is_empty() && !response.created {
             *next = response.header.unwrap_or_default().revision.max(*next - 1) + 1;
         }
+        // A response has whole revisions.
+        let mut changes = Vec::new();
         for event in response.events {
             let kv = event.kv.unwrap_or_default();
+            if kv.mod_revision >= *next {
+                visitor.visit_revision(std::mem::take(&mut changes));
+            }
             *next = kv.mod_revision + 1;
             if kv.mod_revision <= last && past.selection.contains(&kv.key) {
-                visitor.visit(Change {
+                changes.push(Change {
                     unix_ms: past.times.of(kv.mod_revision),
                     kv,
                     previous: event.prev_kv,
+                    is_bulk: false,
                 });
             }
         }
+        visitor.visit_revision(changes);
         show_progress(&format!("reading the history: revision {next} of {last}"));
     }
     Ok(None)

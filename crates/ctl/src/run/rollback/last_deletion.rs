@@ -10,7 +10,7 @@ use crate::failure::{Failure, Outcome};
 use crate::run::backup::moment;
 use crate::run::backup::opened::Location;
 use crate::run::invocation::Connected;
-use crate::run::past::{Past, Visitor};
+use crate::run::past::{FIRST_WRITE, Past, Visitor};
 
 /// The deletion of a container.
 #[derive(Clone, Copy)]
@@ -19,6 +19,8 @@ pub(super) struct LastDeletion {
     pub(super) begun: i64,
     /// Revision that has deleted its key. There is none while it is terminating.
     pub(super) ended: Option<i64>,
+    /// True if a rollback has ended its termination instead. That rollback may have been interrupted.
+    is_stopped: bool,
     unix_ms: Option<u64>,
     /// False if its value does not show when it was marked.
     is_readable: bool,
@@ -35,17 +37,18 @@ impl Visitor for Search {
             self.0 = Some(LastDeletion {
                 begun: change.kv.mod_revision,
                 ended: None,
+                is_stopped: false,
                 unix_ms: change.unix_ms,
                 is_readable: previous.is_some_and(|kv| Identity::of(&kv.value).is_some()),
             });
         }
+        let Some(deletion) = self.0.as_mut().filter(|last| last.ended.is_none()) else {
+            return;
+        };
         if change.is_deletion() {
-            if let Some(deletion) = &mut self.0 {
-                deletion.ended.get_or_insert(change.kv.mod_revision);
-            }
+            deletion.ended = Some(change.kv.mod_revision);
         } else if !change.is_part_of_deletion() {
-            // A rollback has ended its termination.
-            self.0.take_if(|deletion| deletion.ended.is_none());
+            deletion.is_stopped = true;
         }
     }
 }
@@ -66,9 +69,16 @@ impl LastDeletion {
         let mut has_earlier = location.is_some() && reach.missing.is_some();
         let mut since_ms = now_ms;
         while search.0.is_none() && has_earlier {
-            (search, reach) = past
-                .read_archive(location, since_ms, Search::default())
-                .await?;
+            let read = past.read_from(FIRST_WRITE, location, since_ms, Search::default());
+            (search, reach) = read.await?;
+            // A later deletion may be in the part that cannot be read.
+            if reach.archive_error.is_some()
+                && let Some(gap) = past.describe_missing(&reach).await
+            {
+                return Err(Failure::error(format!(
+                    "{gap}; specify --to-time or --to-revision"
+                )));
+            }
             has_earlier = reach.has_earlier;
             // Each round reads up to the present, so it goes twice as far back as the last one.
             let from_ms = reach.archive_from_ms.unwrap_or(0).min(since_ms);
@@ -81,7 +91,7 @@ impl LastDeletion {
                 "{key} is encrypted or unreadable, so the beginning of its deletion is unknown; specify --to-time or --to-revision"
             ))),
             None => {
-                let advice = past.describe_missing(reach).await;
+                let advice = past.describe_missing(&reach).await;
                 let advice = advice
                     .as_deref()
                     .unwrap_or("Check the name and --etcd-prefix.");
@@ -99,6 +109,7 @@ impl LastDeletion {
             .map(|ms| format!(", about {}", moment::format(ms)));
         let end = match self.ended {
             Some(revision) => format!("ended in revision {revision}"),
+            None if self.is_stopped => "was stopped".to_owned(),
             None => "has not ended".to_owned(),
         };
         format!(

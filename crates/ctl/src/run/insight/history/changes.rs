@@ -100,7 +100,7 @@ pub(super) async fn show(
             .push(ShownDeletion::new(deletion, author, undo));
     }
     let mut notes = output.notes(selection, span);
-    notes.extend(past.describe_missing(reach).await);
+    notes.extend(past.describe_missing(&reach).await);
     if destination.is_source && !deletions.is_empty() {
         notes.push(NEEDS_SOURCE_CREDENTIALS.to_owned());
     }

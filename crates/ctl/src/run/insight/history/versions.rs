@@ -22,7 +22,6 @@ use crate::run::insight::{Remote, STALE, extras, from_printed, limit, print_eith
 use crate::run::invocation::Connected;
 use crate::run::past::{Past, Visitor};
 use crate::run::selection::registry;
-use crate::terminal::print_error;
 
 /// The newest versions of a key. There is one more than `--limit` if older ones exist.
 pub(super) struct Versions {
@@ -89,16 +88,7 @@ impl Versions {
         let is_complete = self.history.has_more || oldest.is_some_and(|oldest| oldest.version == 1);
         let mut notes = Vec::new();
         if !self.history.is_stale && (has_span || (location.is_some() && !is_complete)) {
-            let completed = match self.complete(ctx, span, location).await {
-                // The versions that the cluster has are shown even if the archive fails.
-                Err(failure) if location.is_some() => {
-                    let cause = failure.message.unwrap_or_default();
-                    print_error(&format!("Warning: cannot read the archive: {cause}"));
-                    self.complete(ctx, span, None).await
-                }
-                completed => completed,
-            };
-            notes.extend(completed?);
+            notes.extend(self.complete(ctx, span, location).await?);
         }
         let Self { key, history } = &self;
         let mut versions = describe(key, history, extras(ctx), &Limits::NONE);
@@ -170,7 +160,7 @@ impl Versions {
                 moment::format(ms)
             )
         });
-        Ok(past.describe_missing(reach).await.or(unread))
+        Ok(past.describe_missing(&reach).await.or(unread))
     }
 }
 

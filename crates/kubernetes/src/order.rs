@@ -7,6 +7,8 @@
 //!
 //! The API server creates nothing in a missing namespace. So a namespace that must be created comes last, and there is time to let the
 //! controllers see each owner before its dependents.
+//!
+//! Elsewhere, the garbage collector may see a dependent first, and remember that its owner was deleted. Such objects are written again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,12 +17,16 @@ use crate::{Container, Identity, Registry};
 /// Longest chain of owners that is followed. It also ends a cycle.
 const DEPTH_MAX: usize = 16;
 
+/// The ConfigMap that a controller creates in each namespace as soon as that is active.
+const ROOT_CA: &str = "kube-root-ca.crt";
+
 /// An object that is written or deleted.
 #[derive(Clone, Debug)]
 pub struct Written {
     role: Role,
     namespace: Option<Container>,
     identity: Identity,
+    is_pod: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,13 +54,15 @@ impl Written {
     pub fn of(registry: &Registry, key: &[u8], value: &[u8], is_created: bool) -> Option<Self> {
         let object = registry.parse(key);
         let is_account = object.is_some_and(|object| object.resource == "serviceaccounts");
+        let is_root_ca =
+            object.is_some_and(|object| (object.resource, object.name) == ("configmaps", ROOT_CA));
         let role = match object.and_then(|object| object.as_container()) {
             Some(namespace @ Container::Namespace(_)) if is_created => {
                 Role::MissingNamespace(namespace)
             }
             Some(_) => Role::Precondition,
             // The token controller deletes the Secrets of a missing account.
-            None if is_account => Role::Precondition,
+            None if is_account || is_root_ca => Role::Precondition,
             None => Role::Ordinary,
         };
         let identity = Identity::of(value);
@@ -65,7 +73,13 @@ impl Written {
             role,
             namespace: object.and_then(|object| object.namespace()),
             identity: identity.unwrap_or_default(),
+            is_pod: object.is_some_and(|object| object.resource == "pods"),
         })
+    }
+
+    /// Returns true if the garbage collector may delete it, and no equal object would take its place.
+    pub fn may_be_collected(&self) -> bool {
+        !self.identity.owners.is_empty() && !self.is_pod
     }
 }
 

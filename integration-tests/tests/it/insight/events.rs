@@ -125,6 +125,42 @@ fn deletions_in_many_revisions_are_one_event_and_routine_ones_are_none() {
 }
 
 #[test]
+fn each_key_comes_back_as_it_was_before_its_own_deletion() {
+    let (setup, _server) = start_member(&[]);
+    let endpoint = setup.endpoint();
+    txn(&endpoint, (0..120).map(|number| put(job(number))));
+    txn(&endpoint, [delete(job(0), "")]);
+    run(
+        &endpoint,
+        &[&format!("put {} newest", job(1)), "put /app/added new"],
+    );
+    for key in (1..120).map(job).chain(["/app/added".to_owned()]) {
+        txn(&endpoint, [delete(key, "")]);
+    }
+    let (_, command) = event_and_command(&endpoint, "deleted 121 keys");
+    paste(&endpoint, &command);
+    assert_eq!(keys(&endpoint).len(), 121);
+    assert_has(&ctl(&endpoint, &format!("get {}", job(1))), &["newest"]);
+}
+
+#[test]
+fn keys_of_one_lease_do_not_hide_the_rest_of_a_range() {
+    let (setup, _server) = start_member(&[]);
+    let endpoint = setup.endpoint();
+    gateway(&endpoint, "lease/grant", "", &json!({"ID": 7, "TTL": 600}));
+    let leased =
+        |number| json!({"request_put": {"key": base64(format!("/app/a/{number}")), "lease": 7}});
+    txn(&endpoint, (0..110).map(leased));
+    txn(&endpoint, (0..120).map(|number| put(job(number))));
+    run(&endpoint, &["del --prefix /app/"]);
+    let (_, command) = event_and_command(&endpoint, "deleted 230 keys in revision 4: /app/*");
+    assert_has(
+        &ctl(&endpoint, "history --prefix /app/"),
+        &["deleted 230 keys", &command],
+    );
+}
+
+#[test]
 fn range_of_keys_with_several_leases_is_an_event() {
     let (setup, _server) = start_member(&[]);
     let endpoint = setup.endpoint();

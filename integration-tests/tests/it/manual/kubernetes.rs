@@ -111,7 +111,7 @@ fn follow_page(site: &mut Site, prefix: &str) {
     let output = site.run(&versions);
     paste_last_command(site, &output);
     thread::sleep(SHORT_SETTLING);
-    assert_objects(site, &expected, &["Pod", "ReplicaSet"]);
+    assert_objects(site, &expected, &["Pod"]);
 
     // The controller creates a ReplicaSet with the same name.
     site.sh("kubectl -n shop delete replicaset --all; sleep 5");

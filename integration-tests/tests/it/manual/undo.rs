@@ -56,7 +56,7 @@ fn deletions_in_many_revisions_are_found_in_the_archive_and_undone() {
     );
 
     let unreadable = site.sh("quoratectl history /a/4 --url file:///missing/archive 2>&1");
-    assert_has(&unreadable, &["cannot read the archive", "between"]);
+    assert_has(&unreadable, &["the archive cannot be read", "between"]);
 
     paste_last_command(&mut site, &output);
     assert_eq!(
@@ -120,4 +120,57 @@ fn shadow_sends_the_operator_to_its_source() {
         &["rolled back: 1"],
     );
     site.wait_for("first", &"quoratectl --endpoints $SHADOW get $KEY".into());
+}
+
+#[test]
+fn undo_of_a_stuck_namespace_keeps_later_writes_and_can_be_repeated() {
+    let _turn = share_machine();
+    let site = Site::start(1);
+    site.sh(
+        r#"object() { quoratectl put /registry/$1 "{\"metadata\":{\"uid\":\"$1\"${2-}}}"; }
+        for path in namespaces/shop secrets/shop/s configmaps/shop/c; do object $path; done
+        object namespaces/shop ',"deletionTimestamp":"t"'
+        quoratectl del /registry/secrets/shop/s
+        object configmaps/shop/c ',"later":1'
+        object namespaces/shop"#,
+    );
+    let output = site.sh("quoratectl undo --namespace shop --yes");
+    assert_has(&output, &["was stopped", "1 to create, 0 to change"]);
+    assert_has(&site.sh(ALL_KEYS), &["secrets/shop/s", "later"]);
+}
+
+#[test]
+fn dependent_that_is_collected_after_its_undo_is_written_again() {
+    let _turn = share_machine();
+    let site = Site::start(1);
+    let output = site.sh(r#"KEY=/registry/replicasets/shop/r
+        quoratectl put $KEY '{"metadata":{"uid":"r","ownerReferences":[{"uid":"d"}]}}'
+        quoratectl del $KEY
+        timeout 30 sh -c "until quoratectl del $KEY | grep -q 1; do sleep 0.1; done" &
+        quoratectl undo --exact $KEY --to-revision 3 --yes
+        wait
+        quoratectl get $KEY -w fields"#);
+    assert_has(&output, &[r#""ModRevision" : 7"#]);
+}
+
+#[test]
+fn history_reads_up_to_a_damaged_or_missing_segment() {
+    let _turn = share_machine();
+    let mut site = Site::new(1, false);
+    site.serve_all(&"quorate $FLAGS --backup-url $BACKUP_URL".into());
+    compact(&mut site);
+    for key in ["early", "lost", "after"] {
+        site.set("KEY", key);
+        site.sh("quoratectl put /a/$KEY v");
+        compact(&mut site);
+    }
+    site.sh("quoratectl put /a/recent v; cp -r ${BACKUP_URL#file://} copy");
+    let history = "quoratectl history --prefix /a/ --url file://$PWD/copy";
+    let last = site.sh("find copy -path '*/log/*' -type f | sort | tail -n 1");
+    site.set("LAST", last.trim());
+    for fault in [": > $LAST", "rm $LAST"] {
+        site.sh(fault);
+        let output = site.sh(history);
+        assert_has(&output, &["/a/early", "/a/recent"]);
+    }
 }

@@ -8,7 +8,9 @@ use quorate_proto::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveRespons
 use quorate_proto::mvccpb::KeyValue;
 use serde::Serialize;
 
+use super::Earlier;
 use super::change_file::{Change, ChangeReader, ChangeWriter};
+use super::last_versions::LastVersions;
 use super::needs::Needs;
 use super::pages::Pages;
 use super::report::Report;
@@ -60,22 +62,21 @@ impl Changes {
     /// With `until`, a key is only rolled back if it changed between `old` and `until`, and has not changed since.
     pub(super) async fn between<'a>(
         ctx: &'a Connected,
-        old: &mut Pages<'a>,
-        mut until: Option<&mut Pages<'a>>,
+        earlier: &mut Earlier<'a>,
         now: &mut Pages<'a>,
         report: &mut Report,
     ) -> Outcome<Self> {
         let lists_all = ctx.flags.bool("dry-run");
-        let only_deleted = ctx.flags.bool("only-deleted");
+        let target = earlier.old.revision();
         let registry = registry(&ctx.flags);
         let mut needs = Needs::new(ctx, registry.clone());
         let mut changes = Changes::new();
         // Whether each lease still exists. ID 0 stands for no lease, which never prevents a write.
         let mut leases = BTreeMap::from([(0, true)]);
-        while let Some(key) = first_key([Some(old), until.as_deref_mut(), Some(now)]).await? {
+        while let Some(key) = first_key(earlier, now).await? {
             changes.has_keys = true;
-            let versions = Versions::take(&key, old, until.as_deref_mut(), now)?;
-            let is_left_out = only_deleted && !versions.was_deleted(old.revision());
+            let versions = Versions::take(&key, earlier, now)?;
+            let is_left_out = earlier.only_deleted && !versions.was_deleted(target);
             if is_left_out || !versions.has_changed() {
                 continue;
             }
@@ -83,9 +84,12 @@ impl Changes {
             // A key that changed again after `until` keeps its newer value.
             if contents(&versions.undone) != contents(&versions.now) {
                 counts.superseded += 1;
+                if lists_all {
+                    report.list_kept(&key);
+                }
                 continue;
             }
-            let is_replacement = versions.is_another_object(&versions.now, old.revision());
+            let is_replacement = versions.is_another_object(&versions.now, target);
             let (verb, count) = match &versions.old {
                 None => ("delete", &mut counts.deleted),
                 Some(kv) if !has_lease(ctx, &mut leases, kv.lease).await? => {
@@ -168,13 +172,15 @@ impl Versions {
     /// Takes a key from each state. Fails if an earlier one comes from a shadow's archive, and the current key cannot descend from it.
     fn take<'a>(
         key: &bytes::Bytes,
-        old: &mut Pages<'a>,
-        until: Option<&mut Pages<'a>>,
+        earlier: &mut Earlier<'a>,
         now: &mut Pages<'a>,
     ) -> Outcome<Self> {
         let now = now.take(key);
-        let old = old.take_checked(key, now.as_ref())?;
-        let undone = match until {
+        let mut old = earlier.old.take_checked(key, now.as_ref())?;
+        if let Some(last_versions) = &mut earlier.last_versions {
+            old = last_versions.take(key)?.or(old);
+        }
+        let undone = match &mut earlier.until {
             Some(until) => until.take_checked(key, now.as_ref())?,
             None => now.clone(),
         };
@@ -203,7 +209,7 @@ impl Versions {
         };
         match (Identity::of(&old.value), Identity::of(&later.value)) {
             (Some(old), Some(later)) => old.uid != later.uid,
-            _ => later.create_revision > old_revision,
+            _ => later.create_revision > old_revision.max(old.mod_revision),
         }
     }
 }
@@ -216,8 +222,12 @@ impl Counts {
 }
 
 /// Returns the smallest key that any of the states has left.
-async fn first_key(states: [Option<&mut Pages<'_>>; 3]) -> Outcome<Option<bytes::Bytes>> {
-    let mut keys = Vec::new();
+async fn first_key<'a>(
+    earlier: &mut Earlier<'a>,
+    now: &mut Pages<'a>,
+) -> Outcome<Option<bytes::Bytes>> {
+    let mut keys = Vec::from_iter(earlier.last_versions.as_ref().and_then(LastVersions::peek));
+    let states = [Some(&mut earlier.old), earlier.until.as_mut(), Some(now)];
     for state in states.into_iter().flatten() {
         keys.extend(state.peek().await?);
     }

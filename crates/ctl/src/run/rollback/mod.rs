@@ -3,7 +3,9 @@
 mod arguments;
 mod change_file;
 mod changes;
+mod collected;
 mod last_deletion;
+mod last_versions;
 mod needs;
 mod old_state;
 mod pages;
@@ -18,11 +20,12 @@ use quorate_insight::text::quote_word;
 use self::arguments::{Keys, Wanted, undo_command};
 use self::changes::Changes;
 use self::last_deletion::LastDeletion;
+use self::last_versions::LastVersions;
 use self::pages::{Origin, Pages};
 use self::report::Report;
 use super::Invocation;
 use super::backup::confirm;
-use super::backup::opened::until_signal;
+use super::backup::opened::{Location, until_signal};
 use super::destination::Destination;
 use super::invocation::Connected;
 use super::past::header;
@@ -34,6 +37,10 @@ struct Earlier<'a> {
     old: Pages<'a>,
     /// The state up to which changes are undone, unless that is the current one.
     until: Option<Pages<'a>>,
+    /// True if only deleted keys come back.
+    only_deleted: bool,
+    /// The versions that take the place of those in `old`.
+    last_versions: Option<LastVersions>,
 }
 
 /// Runs `rollback`. If it fails or is interrupted while it writes, tells the user how to finish it.
@@ -70,6 +77,8 @@ async fn run(
     unfinished: &mut Option<i64>,
 ) -> Outcome {
     let mut selection = keys.selection;
+    let needs_last_versions =
+        ctx.flags.bool("only-deleted") && matches!(wanted, Wanted::Moment(..));
     let mut earlier = Earlier::open(ctx, &selection, wanted, report).await?;
     let mut now = Pages::new(ctx, Origin::Current, &selection, 0);
     if let Some(pattern) = keys.pattern
@@ -87,14 +96,16 @@ async fn run(
             return Err(refusal_of_shadow(ctx, &selection, &earlier, &destination));
         }
     }
-    let Earlier { mut old, mut until } = earlier;
-    let revision = old.revision();
-    let place = old.origin().description();
+    if needs_last_versions {
+        earlier.read_last_versions(ctx, &selection).await?;
+    }
+    let revision = earlier.old.revision();
+    let place = earlier.old.origin().description();
     let heading = format!("Rollback to revision {revision}, from {place}:");
     report.text.line(&heading);
-    let changes = Changes::between(ctx, &mut old, until.as_mut(), &mut now, report).await?;
+    let changes = Changes::between(ctx, &mut earlier, &mut now, report).await?;
     report.revision = Some(revision);
-    report.source = Some(old.origin().name());
+    report.source = Some(earlier.old.origin().name());
     report.show_counts(changes.counts);
     if !changes.has_keys {
         return report_no_match(&selection, revision);
@@ -106,7 +117,7 @@ async fn run(
     // The undo command is printed before the writes, so that the user has it after an interruption too. If later writes
     // are kept, it is printed afterwards, because it needs the revision at which the writes end.
     let undo = undo_command(ctx, &selection, header(ctx, &selection).await?.revision);
-    let keeps_later_writes = until.is_some() || ctx.flags.bool("only-deleted");
+    let keeps_later_writes = earlier.until.is_some() || earlier.only_deleted;
     if !keeps_later_writes {
         report.show_undo(undo.clone());
     }
@@ -130,11 +141,18 @@ impl<'a> Earlier<'a> {
         wanted: Wanted,
         report: &Report,
     ) -> Outcome<Self> {
+        let only_deleted =
+            ctx.flags.bool("only-deleted") || matches!(wanted, Wanted::BeforeDeletion(..));
         let (target, until, location) = match wanted {
             Wanted::Snapshot(path, revision) => {
                 let (revision, reader) = snapshot_file::open(report.text, path, revision).await?;
                 let old = Pages::new(ctx, Origin::Snapshot(reader), selection, revision);
-                return Ok(Self { old, until: None });
+                return Ok(Self {
+                    old,
+                    until: None,
+                    only_deleted,
+                    last_versions: None,
+                });
             }
             Wanted::Moment(target, location) => {
                 let until = ctx.flags.int("until-revision");
@@ -167,13 +185,33 @@ impl<'a> Earlier<'a> {
             }
             None => None,
         };
-        Ok(Self { old, until })
+        Ok(Self {
+            old,
+            until,
+            only_deleted,
+            last_versions: None,
+        })
+    }
+
+    async fn read_last_versions(&mut self, ctx: &Connected, selection: &Selection) -> Outcome {
+        let location = Location::of(&ctx.flags)?;
+        let until = self.until.as_ref().map(Pages::revision);
+        let read = LastVersions::read(
+            ctx,
+            selection,
+            self.old.revision(),
+            until,
+            location.as_ref(),
+        );
+        self.last_versions = Some(read.await?);
+        Ok(())
     }
 
     fn select(self, selection: &Selection) -> Self {
         Self {
             old: self.old.select(selection),
             until: self.until.map(|until| until.select(selection)),
+            ..self
         }
     }
 }
@@ -190,7 +228,7 @@ fn refusal_of_shadow(
         let path = quote_word(&ctx.flags.string("from-snapshot"));
         words.push(format!("--from-snapshot {path}"));
     }
-    if ctx.flags.bool("only-deleted") {
+    if ctx.flags.bool("only-deleted") || (earlier.only_deleted && earlier.until.is_none()) {
         words.push("--only-deleted".to_owned());
     }
     words.push(format!("--to-revision {}", earlier.old.revision()));

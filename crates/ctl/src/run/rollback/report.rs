@@ -87,6 +87,15 @@ impl Report {
         }
     }
 
+    pub(super) fn list_kept(&self, key: &[u8]) {
+        self.text.key_line("keep", key, ": it was changed later");
+    }
+
+    pub(super) fn warn(&mut self, warning: String) {
+        self.text.line(&format!("Warning: {warning}"));
+        self.warnings.push(warning);
+    }
+
     pub(super) fn list_left(&mut self, key: &[u8], reason: String) {
         self.text.key_line("left", key, &format!(": {reason}"));
         if self.is_json() {

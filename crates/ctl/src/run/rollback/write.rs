@@ -14,6 +14,7 @@ use quorate_proto::etcdserverpb::{
 
 use super::change_file::Change;
 use super::changes::Changes;
+use super::collected;
 use super::pages::range;
 use super::report::Report;
 use crate::failure::{Failure, Outcome};
@@ -100,7 +101,48 @@ pub(super) async fn write_all(
     }
     writer.flush().await?;
     show_progress("");
-    Ok(writer.left)
+    let left = writer.left;
+    // A key that was left belongs to somebody else.
+    if left.changed_meanwhile + left.refused == 0 {
+        let objects = changes.objects.iter().zip(changes.positions);
+        let endangered = objects.filter(|(object, _)| object.may_be_collected());
+        let positions = Vec::from_iter(endangered.map(|(_, position)| position));
+        collected::write_again(ctx, &mut changes.object_file, &positions, report).await?;
+    }
+    Ok(left)
+}
+
+/// Writes one change, unless its key is changed meanwhile.
+pub(super) async fn write_one(ctx: &Connected, mut change: Change) -> Outcome {
+    let mut steps = Vec::new();
+    if change.is_replacement {
+        steps.push(deletion_before(&change));
+        change.seen_revision = 0;
+    }
+    steps.push(change);
+    for step in steps.chunks(1) {
+        if send_txn(ctx, &txn_of(step), step).await?.is_some() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the deletion of the key that a change replaces.
+fn deletion_before(change: &Change) -> Change {
+    Change {
+        key: change.key.clone(),
+        seen_revision: change.seen_revision,
+        ..Change::default()
+    }
+}
+
+fn txn_of(changes: &[Change]) -> TxnRequest {
+    TxnRequest {
+        compare: changes.iter().map(guard).collect(),
+        success: changes.iter().map(operation).collect(),
+        failure: Vec::new(),
+    }
 }
 
 impl Writer<'_> {
@@ -132,11 +174,7 @@ impl Writer<'_> {
         let mut batch = std::mem::take(&mut self.batch);
         self.batch_bytes = 0;
         let replacements = batch.iter().filter(|change| change.is_replacement);
-        let deletions = Vec::from_iter(replacements.map(|change| Change {
-            key: change.key.clone(),
-            seen_revision: change.seen_revision,
-            ..Change::default()
-        }));
+        let deletions = Vec::from_iter(replacements.map(deletion_before));
         let undeleted = self.write(&deletions, false).await?;
         batch.retain(|change| !undeleted.contains(&change.key));
         for change in batch.iter_mut().filter(|change| change.is_replacement) {
@@ -162,11 +200,7 @@ impl Writer<'_> {
         let mut refused = Vec::new();
         let mut parts = Vec::from_iter([changes].into_iter().filter(|all| !all.is_empty()));
         while let Some(part) = parts.pop() {
-            let request = TxnRequest {
-                compare: part.iter().map(guard).collect(),
-                success: part.iter().map(operation).collect(),
-                failure: Vec::new(),
-            };
+            let request = txn_of(part);
             let Some(refusal) = send_txn(self.ctx, &request, part).await? else {
                 self.report.written += if is_final { part.len() as u64 } else { 0 };
                 continue;

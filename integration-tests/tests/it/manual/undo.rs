@@ -128,11 +128,12 @@ fn undo_of_a_stuck_namespace_keeps_later_writes_and_can_be_repeated() {
     let site = Site::start(1);
     site.sh(
         r#"object() { quoratectl put /registry/$1 "{\"metadata\":{\"uid\":\"$1\"${2-}}}"; }
-        for path in namespaces/shop secrets/shop/s configmaps/shop/c; do object $path; done
+        for path in namespaces/shop secrets/shop/s secrets/shop/unwanted configmaps/shop/c; do object $path; done
         object namespaces/shop ',"deletionTimestamp":"t"'
         quoratectl del /registry/secrets/shop/s
         object configmaps/shop/c ',"later":1'
-        object namespaces/shop"#,
+        object namespaces/shop
+        quoratectl del /registry/secrets/shop/unwanted"#,
     );
     let output = site.sh("quoratectl undo --namespace shop --yes");
     assert_has(&output, &["was stopped", "1 to create, 0 to change"]);
@@ -151,6 +152,14 @@ fn dependent_that_is_collected_after_its_undo_is_written_again() {
         wait
         quoratectl get $KEY -w fields"#);
     assert_has(&output, &[r#""ModRevision" : 7"#]);
+
+    let output = site.sh(r#"KEY=/registry/replicasets/shop/r
+        quoratectl del $KEY
+        timeout 30 sh -c "until quoratectl get $KEY | grep -q uid; do sleep 0.1; done; quoratectl put $KEY foreign" &
+        quoratectl undo --exact $KEY --to-revision 7 --yes
+        wait
+        quoratectl get $KEY"#);
+    assert_has(&output, &["was deleted or replaced again", "foreign"]);
 }
 
 #[test]

@@ -1,7 +1,9 @@
 //! Writes objects again that the garbage collector of Kubernetes has deleted, because it had not yet seen their owners come back.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use bytes::Bytes;
 use quorate_insight::text::escape;
 use quorate_kubernetes::Identity;
 use quorate_proto::etcdserverpb::RangeRequest;
@@ -17,7 +19,16 @@ use crate::terminal::show_progress;
 /// Time in which the garbage collector deletes an object that it takes for an orphan.
 const COLLECTION_TIME: Duration = Duration::from_secs(3);
 /// Most times that an object is written again. Its owner may really be missing.
-const REWRITES_MAX: usize = 2;
+const REWRITES_MAX: usize = 3;
+
+/// The state of a restored object.
+enum Fate {
+    Stays,
+    /// It is gone, or its owner's controller has created a substitute. The change brings it back.
+    Collected(Change),
+    /// Somebody else has created an object with its name.
+    Displaced(Bytes),
+}
 
 /// Waits until the restored objects at these positions of the file stay. Warns about those that do not.
 pub(super) async fn write_again(
@@ -26,49 +37,56 @@ pub(super) async fn write_again(
     positions: &[u64],
     report: &mut Report,
 ) -> Outcome {
-    let mut may_be_lost = !positions.is_empty();
+    let mut has_written = !positions.is_empty();
     let mut rewrites = 0;
-    while std::mem::take(&mut may_be_lost) {
+    let mut lost = BTreeSet::new();
+    while std::mem::take(&mut has_written) {
         show_progress("waiting for the garbage collector of Kubernetes");
         tokio::time::sleep(COLLECTION_TIME).await;
         for position in positions {
-            let Some(change) = change_if_lost(ctx, file.read_at(*position)?).await? else {
-                continue;
-            };
-            if rewrites == REWRITES_MAX {
-                let key = escape(&change.key);
-                report.warn(format!(
-                    "Kubernetes has deleted {key} again; check that its owner exists"
-                ));
-            } else {
-                write_one(ctx, change).await?;
-                may_be_lost = true;
+            match fate_of(ctx, file.read_at(*position)?).await? {
+                Fate::Stays => {}
+                Fate::Collected(change) if rewrites < REWRITES_MAX => {
+                    write_one(ctx, change).await?;
+                    has_written = true;
+                }
+                Fate::Collected(Change { key, .. }) | Fate::Displaced(key) => {
+                    lost.insert(key);
+                }
             }
         }
         rewrites += 1;
     }
     show_progress("");
+    for key in lost {
+        report.warn(format!("{} was deleted or replaced again", escape(&key)));
+    }
     Ok(())
 }
 
-/// Returns the change that brings a written object back, if its key is gone or has another object.
-async fn change_if_lost(ctx: &Connected, written: Change) -> Outcome<Option<Change>> {
-    let Some(old) = &written.old else {
-        return Ok(None);
+async fn fate_of(ctx: &Connected, written: Change) -> Outcome<Fate> {
+    let Some(old) = written
+        .old
+        .as_ref()
+        .and_then(|old| Identity::of(&old.value))
+    else {
+        return Ok(Fate::Stays);
     };
     let request = RangeRequest {
         key: written.key.clone(),
         ..RangeRequest::default()
     };
     let now = range(ctx, &request).await.map_err(to_failure)?.kvs.pop();
-    let uid_of = |value: &[u8]| Identity::of(value).map(|identity| identity.uid);
-    if now
-        .as_ref()
-        .is_some_and(|now| uid_of(&now.value) == uid_of(&old.value))
-    {
-        return Ok(None);
+    if let Some(now) = &now {
+        let present = Identity::of(&now.value).unwrap_or_default();
+        if present.uid == old.uid {
+            return Ok(Fate::Stays);
+        }
+        if present.owners != old.owners {
+            return Ok(Fate::Displaced(written.key));
+        }
     }
-    Ok(Some(Change {
+    Ok(Fate::Collected(Change {
         is_replacement: now.is_some(),
         seen_revision: now.map_or(0, |now| now.mod_revision),
         ..written

@@ -17,9 +17,9 @@ use crate::run::past::{FIRST_WRITE, Past, Visitor};
 pub(super) struct LastDeletion {
     /// Revision that has marked it as terminating.
     pub(super) begun: i64,
-    /// Revision that has deleted its key. There is none while it is terminating.
+    /// Revision that has deleted its key, or has made it intact again. There is none while it is terminating.
     pub(super) ended: Option<i64>,
-    /// True if a rollback has ended its termination instead. That rollback may have been interrupted.
+    /// True if a rollback has made it intact. That rollback may have been interrupted.
     is_stopped: bool,
     unix_ms: Option<u64>,
     /// False if its value does not show when it was marked.
@@ -45,10 +45,9 @@ impl Visitor for Search {
         let Some(deletion) = self.0.as_mut().filter(|last| last.ended.is_none()) else {
             return;
         };
-        if change.is_deletion() {
+        deletion.is_stopped = !change.is_part_of_deletion();
+        if change.is_deletion() || deletion.is_stopped {
             deletion.ended = Some(change.kv.mod_revision);
-        } else if !change.is_part_of_deletion() {
-            deletion.is_stopped = true;
         }
     }
 }
@@ -108,8 +107,8 @@ impl LastDeletion {
             .unix_ms
             .map(|ms| format!(", about {}", moment::format(ms)));
         let end = match self.ended {
+            Some(revision) if self.is_stopped => format!("was stopped in revision {revision}"),
             Some(revision) => format!("ended in revision {revision}"),
-            None if self.is_stopped => "was stopped".to_owned(),
             None => "has not ended".to_owned(),
         };
         format!(

@@ -138,7 +138,11 @@ fn each_key_comes_back_as_it_was_before_its_own_deletion() {
         txn(&endpoint, [delete(key, "")]);
     }
     let (_, command) = event_and_command(&endpoint, "deleted 121 keys");
-    paste(&endpoint, &command);
+    let output = paste(&endpoint, &command);
+    assert_has(
+        &output,
+        &["Warning: 1 of these keys were created after revision 2"],
+    );
     assert_eq!(keys(&endpoint).len(), 121);
     assert_has(&ctl(&endpoint, &format!("get {}", job(1))), &["newest"]);
 }

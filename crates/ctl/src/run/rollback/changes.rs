@@ -71,6 +71,7 @@ impl Changes {
         let registry = registry(&ctx.flags);
         let mut needs = Needs::new(ctx, registry.clone());
         let mut changes = Changes::new();
+        let mut young_keys = 0;
         // Whether each lease still exists. ID 0 stands for no lease, which never prevents a write.
         let mut leases = BTreeMap::from([(0, true)]);
         while let Some(key) = first_key(earlier, now).await? {
@@ -111,11 +112,20 @@ impl Changes {
                 show_progress(&format!("comparing: {} changes", counts.total()));
             }
             if verb != "skip" {
+                let is_young = |old: &KeyValue| {
+                    earlier.last_versions.is_some() && old.create_revision > target
+                };
+                young_keys += u64::from(versions.old.as_ref().is_some_and(is_young));
                 changes.add(&registry, key, versions, is_replacement)?;
             }
         }
         show_progress("");
         report.warnings = needs.into_warnings().await;
+        if young_keys > 0 {
+            report.warnings.push(format!(
+                "{young_keys} of these keys were created after revision {target}; if they were deleted on purpose, select fewer keys"
+            ));
+        }
         changes.finish()
     }
 }

@@ -176,7 +176,7 @@ impl Follower {
         };
         let mut ended = Vec::new();
         for siblings in events.chunk_by(are_siblings) {
-            // The first and the last one show how much of their keys they share.
+            // The last one is added too, so that they are not taken for one key.
             let others = siblings.len() as u64 - 1;
             for (event, count) in [(siblings[0], 1), (siblings[siblings.len() - 1], others)] {
                 let change = Change {

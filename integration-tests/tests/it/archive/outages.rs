@@ -123,7 +123,9 @@ fn a_store_that_fails_is_reported_and_loses_nothing() {
     let doctor = || site.ctl(&member.endpoint(), "doctor").err();
     wait_for("the backup fails", || doctor().unwrap_or_default());
     let report = doctor().unwrap();
-    assert_eq!(report.matches("Not a directory").count(), 1, "{report}");
+    let (headline, details) = report.split_once('\n').unwrap();
+    assert!(headline.contains("Not a directory"), "{report}");
+    assert_eq!(details.matches("Not a directory").count(), 1, "{report}");
     assert!(!report.contains("member's log"), "{report}");
     assert!(!ctl("endpoint status -w json").contains("errors"));
     assert!(member.log().contains("Not a directory"));

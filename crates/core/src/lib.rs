@@ -165,6 +165,7 @@ mod member;
 mod memory_log;
 mod message_validation;
 mod metrics;
+mod parts;
 mod promotion_metrics;
 mod quota;
 mod raft_conversion;
@@ -249,17 +250,23 @@ pub use image::{
 };
 #[doc(hidden)]
 pub use lag_watchdog::{LAG_CHECK_MS, LagWatchdog};
+pub use member::Member;
 #[doc(hidden)]
-pub use member::{
-    Author, Introduction, LOSS_ADVICE, LogRead, LogReadJob, MemberOptions, Output, OwnRevision,
-    SkippedRevisions,
-};
-pub use member::{ListJob, Member, RecoveredLog, Stopwatch, update_snapshot_metadata};
+pub use member::{MemberOptions, Output};
 pub use message_validation::RejectReason;
 pub use metrics::{
     APPLY_BOUNDS, Counter, ExponentialHistogram, FIRST_APPLY_BOUND_NS, FIRST_REQUEST_BOUND_NS,
     MemberMetrics, OpCounts, REQUEST_BOUNDS, TTL_BOUNDS,
 };
+pub use parts::context::Stopwatch;
+#[doc(hidden)]
+pub use parts::guard::{ADVICE as LOSS_ADVICE, Introduction};
+pub use parts::leases::ListJob;
+#[doc(hidden)]
+pub use parts::proposals::{Author, OwnRevision, SkippedRevisions};
+#[doc(hidden)]
+pub use parts::raft_node::{LogRead, LogReadJob};
+pub use parts::raft_node::{RecoveredLog, update_snapshot_metadata};
 pub use promotion_metrics::PromotionMetrics;
 pub use quorate_snap::ImageHash;
 pub use quota::{DEFAULT_QUOTA_BYTES, Quota, QuotaUsage, Space, cost, put_cost, txn_cost};

@@ -61,6 +61,8 @@ pub(crate) enum Waiter {
         revision: i64,
         /// Time at which it was proposed.
         began_ms: u64,
+        /// Time after which it is tried again if it fails.
+        retry_ms: u64,
     },
     /// The member proposed a cluster version.
     ClusterVersion,
@@ -257,6 +259,12 @@ impl Waiters {
             Waiter::Client { bound_term, .. } if bound_term.is_none() => Some(*id),
             _ => None,
         })
+    }
+
+    /// Returns true if the member's own name and client URLs are proposed, and wait for their result.
+    pub(crate) fn has_publication(&self) -> bool {
+        let mut waiters = self.by_id.values();
+        waiters.any(|waiter| matches!(waiter, Waiter::Publish))
     }
 
     /// Returns the leases whose renewal waits for the log.

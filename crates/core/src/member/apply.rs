@@ -1,24 +1,28 @@
 //! Applying of committed entries by a member, and the replies to their callers.
 //!
-//! 1. `apply_committed` takes the entries that raft has committed (`replication.rs`) from the backlog, and opens one [`ApplyBatch`].
+//! 1. `apply_committed` takes the entries that raft has committed (`ready.rs`) from the backlog, and opens one [`ApplyBatch`].
 //! 2. `Stores::apply` (`applier/request.rs`) checks alarms, permissions and quota, and calls the store of each request: for a put,
 //!    `Store::put_metered` (`mvcc/src/store.rs`).
 //! 3. The transaction is committed to the backend's memtable, which is flushed later, and the stores publish their new state.
 //! 4. `finish_replies` puts the result of each waiter into `Actions::replies`. The server delivers them by their tokens.
 //!
-//! A batch ends early when the work budget of the turn is spent, and before a long write (`long_writes.rs`).
+//! A batch ends early when the work budget of the turn is spent, and before a long write (`parts/applying/long_writes.rs`).
 use quorate_mvcc::WorkMeter;
 use quorate_proto::etcdserverpb::AlarmType;
 use raft::eraftpb::{Entry, EntryType};
 
 use super::Member;
 use crate::actions::{FailureKind, LogEvent};
-use crate::applier::{ApplyBatch, ApplyError, Effects, EntryOutcome, LocalContext, LongWrite};
-use crate::internal_raft_request;
-use crate::memory_log::EntryId;
+use crate::applier::{
+    AppliedChange, ApplyBatch, ApplyError, Effects, EntryOutcome, LocalContext, LongWrite,
+};
+use crate::parts::membership::{
+    check_cluster_version, log_applied_change, result_of_change, update_connections,
+};
 use crate::stores::response_limit;
+use crate::versions::Version;
 use crate::waiters::Waiter;
-use crate::{ApplyResult, Error, Request, SubmitResult, Token};
+use crate::{ApplyResult, ChangeError, Error, Request, SubmitResult, Token, internal_raft_request};
 
 /// Results of a batch. Their callers get them after the batch is published.
 #[derive(Default)]
@@ -32,13 +36,11 @@ impl Member {
     /// Applies the committed entries in the backlog in batches, until something blocks them. If the work budget of this
     /// turn of the raft loop is spent, the rest waits for the next turn.
     pub(super) fn apply_committed(&mut self) {
-        while !self.backlog.is_empty() && !self.is_apply_blocked() && !self.has_failed() {
-            if self.long_writes.is_turn_spent() {
-                return self.long_writes.pause();
-            }
-            let count = self.backlog.len().min(self.config.bounds.backlog_entries);
-            let batch = ApplyBatch::begin(&self.stores, self.applied, &self.backlog[count - 1]);
-            self.request_timer.start();
+        while !self.cx.has_failed()
+            && let Some((batch, count)) =
+                self.applying
+                    .begin_batch(&self.cx, &self.node, &self.stores)
+        {
             self.apply_batch(batch, count);
         }
     }
@@ -49,16 +51,15 @@ impl Member {
     /// work budget of the turn is spent, or before an entry that needs too much work, which continues on another
     /// thread.
     pub(super) fn apply_batch(&mut self, mut batch: ApplyBatch, count: usize) {
-        // The stores match no index while the batch is open, so raft cannot take a snapshot of them.
-        self.node.mut_store().set_snapshot_at(None);
+        self.node.withdraw_snapshot();
         let mut results = BatchResults::default();
         // Kept to find out after the batch whether the cluster version has changed.
-        let version_before = self.shared_status.cluster_version();
+        let version_before = self.cx.status.cluster_version();
         for _ in 0..count {
-            let entry = self.backlog.pop_front().expect("the caller has counted it");
-            let meter = self.long_writes.meter();
+            let entry = self.applying.take_entry();
+            let meter = self.applying.meter();
             match self.apply_entry(&mut batch, &meter, &entry, &mut results) {
-                Ok(None) if self.long_writes.is_turn_spent() => {
+                Ok(None) if self.applying.is_turn_spent() => {
                     batch.end_early();
                     break;
                 }
@@ -66,13 +67,18 @@ impl Member {
                 Ok(Some(write)) => {
                     // The interrupted entry is not applied yet. It stays first in the backlog until its job has
                     // finished.
-                    self.backlog.push_front(entry);
+                    self.applying.put_back_entry(entry);
                     batch.end_early();
                     self.finish_batch(batch, results, &version_before);
-                    return self.start_long_write(*write, meter.needed_file());
+                    return self.applying.start_long_write(
+                        &self.cx,
+                        &self.stores,
+                        *write,
+                        meter.needed_file(),
+                    );
                 }
                 // Half of the batch is in memory, and nothing of it on disk. Only a restart makes the two consistent again.
-                Err(error) => return self.fail_member(FailureKind::Apply, error.to_string()),
+                Err(error) => return self.cx.fail_member(FailureKind::Apply, error.to_string()),
             }
         }
         self.finish_batch(batch, results, &version_before);
@@ -84,37 +90,42 @@ impl Member {
     /// Then starts the work that the batch has made due: revoking more expired leases, ending feeds that lag too far,
     /// compacting the log in memory, and flushing.
     fn finish_batch(&mut self, batch: ApplyBatch, results: BatchResults, version_before: &str) {
-        let last = self.applied;
+        let last = self.applying.applied();
         // Readers and watchers see the batch from here on. The server then wakes the threads that have watchers.
         let conf_state = self.node.store().conf_state();
-        let required = self.version_monitor.required_version();
+        let required = self.membership.required_version();
         let (mut effects, storage_version) = batch.commit(&mut self.stores, conf_state, required);
-        self.actions.published = true;
+        self.cx.actions.published = true;
         if effects.is_reconfigured {
-            self.log_conf_state();
+            self.node.log_conf_state(&mut self.cx);
         }
-        self.log_storage_version(storage_version);
+        self.membership
+            .log_storage_version(&mut self.cx, storage_version);
         if let Some(capture) = effects.state_capture {
-            self.shared_status.set_state_capture(capture);
+            self.cx.status.set_state_capture(capture);
         }
-        self.shared_status.set_applied(last.index);
-        self.node.mut_store().set_snapshot_at(Some(EntryId {
-            index: last.index,
-            term: last.term,
-        }));
+        self.cx.status.set_applied(last.index);
         // Only now may raft accept the next configuration change, and only then do callers get the result of this one.
-        self.node.advance_apply_to(last.index);
+        self.node.advance_applied(last);
         self.finish_effects(&mut effects, version_before);
         if effects.is_reconfigured {
             self.update_cluster_status();
         }
-        self.actions.replies.extend(results.changes);
+        self.cx.actions.replies.extend(results.changes);
         self.finish_replies(results.requests, effects.out_of_space);
-        self.continue_revoking();
+        if self
+            .leases
+            .is_next_expiry_due(&self.node, self.applying.applied())
+        {
+            let entries = self.revoke_expired_leases();
+            self.proposals
+                .propose(&mut self.cx, &mut self.node, &self.peers, entries);
+        }
         self.end_lagging_feeds();
-        self.compact_log();
-        if self.stores.backend.pending_bytes() >= self.config.flush_bytes {
-            self.start_flush();
+        self.node
+            .compact_log(&mut self.cx, &self.stores.backend, self.applying.applied());
+        if self.stores.backend.pending_bytes() >= self.cx.config.flush_bytes {
+            self.storage.start_flush(&mut self.cx, &self.stores.backend);
         }
     }
 
@@ -134,7 +145,7 @@ impl Member {
         };
         let id = header.as_ref().map_or(0, |header| header.id);
         let waiter = match header {
-            Some(_) => self.callers.waiters.take_for_entry(id, &entry.data),
+            Some(_) => self.proposals.take_waiter(id, entry),
             None => None,
         };
         let revision_before = self.stores.kv.current_revision();
@@ -142,44 +153,55 @@ impl Member {
         let request = waiter.as_ref().and_then(Waiter::request);
         let client_waits = matches!(waiter, Some(Waiter::Client { .. }));
         let local = LocalContext {
-            now_ms: self.now_ms,
-            lease_checkpoint: self.config.lease_checkpoint,
-            quota: &self.quota,
+            now_ms: self.cx.now_ms,
+            lease_checkpoint: self.cx.config.lease_checkpoint,
+            quota: self.quota_monitor.quota(),
             meter,
-            response_limit: client_waits.then(|| response_limit(self.config.max_request_bytes)),
+            response_limit: client_waits.then(|| response_limit(self.cx.config.max_request_bytes)),
         };
         let identity = header.map(internal_raft_request::identity_of);
         let decoded = identity.zip(request);
         let outcome = batch.execute(&mut self.stores, local, entry, decoded)?;
-        self.long_writes
+        self.applying
             .spend(meter.done() + outcome.unmetered_work(entry));
         match outcome {
             EntryOutcome::LongWrite(write) => {
                 if let Some(waiter) = waiter {
-                    // The waiter is put back until the entry is finished. Its original deadline is still queued.
-                    self.callers.waiters.register_without_deadline(id, waiter);
+                    self.proposals.put_back_waiter(id, waiter);
                 }
                 return Ok(Some(write));
             }
             EntryOutcome::Empty => self.apply_empty_entry(entry.term),
-            EntryOutcome::NoOp => self.record_required_version(entry.index, &entry.data),
-            EntryOutcome::Request(ref request, ref result) => self.measure_apply(request, result),
+            EntryOutcome::NoOp => self
+                .membership
+                .record_required_version(entry.index, &entry.data),
+            EntryOutcome::Request(ref request, ref result) => {
+                self.applying.measure_apply(&mut self.cx, request, result)
+            }
             EntryOutcome::ConfChange(ref applied) => {
                 let reply = self.apply_conf_change(entry.index, applied)?;
                 results.changes.extend(reply);
             }
         }
-        self.applied = batch.finish_entry(&self.stores, entry, &outcome)?;
+        let applied = batch.finish_entry(&self.stores, entry, &outcome)?;
         // Record the applied entry for comparisons between members, for open feeds, in the identity of this history,
         // and for the report of who has written each revision.
-        self.digests.push(entry.index, self.applied.digest);
-        self.feeds.record(self.applied, entry.data.len());
-        self.extend_lineage(entry);
-        self.note_own_revision(id, entry, &outcome, revision_before);
+        self.applying.set_applied(applied);
+        self.feeds().record(applied, entry.data.len());
+        let (guard, cx, view) = self.split_guard();
+        guard.extend_lineage(cx, view, entry);
+        self.proposals.note_own_revision(
+            &self.cx,
+            &self.stores,
+            id,
+            entry,
+            &outcome,
+            revision_before,
+        );
         if let Some(result) = outcome.into_result()
             && let Some(waiter) = waiter
         {
-            self.finish_own_request_timer(id, true);
+            self.proposals.finish_own_request_timer(&self.cx, id, true);
             results.requests.push((waiter, result));
         }
         Ok(None)
@@ -195,44 +217,42 @@ impl Member {
     ///
     /// Differs from etcd, where every empty entry promotes the leader's lessor.
     fn apply_empty_entry(&mut self, term: u64) {
-        if self.is_leader() && term == self.node.raft.term && self.leadership.catch_up(term) {
-            let extension_ms = self.lease_extension_ms();
-            self.stores.lessor.promote(self.now_ms, extension_ms);
-            self.poll_versions_now();
+        if self.node.catch_up_in(term) {
+            let extension_ms = self.elections.lease_extension_ms(&self.cx);
+            self.stores.lessor.promote(self.cx.now_ms, extension_ms);
+            self.membership.poll_versions_now();
         }
-        self.fail_lost_calls(term);
-        self.repeat_bound_writes(term);
-        self.mark_conf_changes_lost();
-        self.ask_read_index(true);
+        let lost_calls = self.elections.take_lost_calls(term);
+        self.proposals.fail_lost_calls(&mut self.cx, lost_calls);
+        self.proposals.repeat_bound_writes(term);
+        self.proposals.mark_conf_changes_lost(&self.cx);
+        self.reads
+            .ask_read_index(&mut self.cx, &mut self.node, true);
     }
 
     /// Acts on the effects of an applied batch: updates metrics and status, handles changes of alarms and of the
     /// cluster version, replies to renewals of revoked leases, and starts a compaction. `version_before` is the cluster
     /// version before the batch.
     fn finish_effects(&mut self, effects: &mut Effects, version_before: &str) {
-        self.shared_status
-            .metrics()
-            .deletes
-            .add(effects.revoked_keys);
-        self.record_alarms(effects);
+        self.cx.status.metrics().deletes.add(effects.revoked_keys);
+        self.quota_monitor.record_alarms(&self.stores, effects);
         if effects.cluster_changed {
             self.update_cluster_status();
             if version_before != self.stores.cluster.version() {
                 self.handle_cluster_version_change(version_before);
             }
-            self.poll_versions_now();
+            self.membership.poll_versions_now();
         }
-        self.actions.notices.append(&mut effects.alarm_changes);
+        self.cx.actions.notices.append(&mut effects.alarm_changes);
         if effects.alarms_index.is_some() {
-            self.shared_status.set_alarms(self.stores.alarm_list());
+            self.cx.status.set_alarms(self.stores.alarm_list());
         }
-        for token in self.callers.renewals.take_revoked(&effects.revoked) {
-            self.reply(token, SubmitResult::LeaseRenewed { ttl_s: 0 });
-        }
-        for (index, job) in effects.compactions.drain(..) {
-            self.callers.compactions.schedule(index, job);
-        }
-        self.start_compaction();
+        self.leases.finish_revoked(&mut self.cx, &effects.revoked);
+        self.storage.schedule_compactions(
+            &mut self.cx,
+            &self.stores.backend,
+            effects.compactions.drain(..),
+        );
     }
 
     /// Gives each waiter of an applied batch its result. If a request exceeded the quota (`out_of_space`), proposes a
@@ -252,29 +272,39 @@ impl Member {
                     caller, request, ..
                 } => match result {
                     Err(Error::NoSpace) if alarm_is_due => over_quota.push(caller),
-                    Err(error) => self.reply(caller.token, SubmitResult::Failed(error)),
+                    Err(error) => self.cx.reply(caller.token, SubmitResult::Failed(error)),
                     Ok(applied) => self.reply_applied(caller.token, request.as_ref(), applied),
                 },
-                Waiter::Publish => self.finish_publishing(),
-                Waiter::Alarm(refused) => self.reply_no_space(refused),
-                Waiter::AutoCompaction { revision, began_ms } => {
-                    self.finish_auto_compaction(revision, began_ms, result);
+                Waiter::Publish => self
+                    .membership
+                    .finish_publishing(&mut self.cx, &self.stores.cluster),
+                Waiter::Alarm(refused) => self.proposals.reply_no_space(&mut self.cx, refused),
+                Waiter::AutoCompaction {
+                    revision, began_ms, ..
+                } => {
+                    self.storage
+                        .finish_auto_compaction(&mut self.cx, revision, began_ms, result);
                 }
                 Waiter::ClusterVersion => {
                     let version = self.stores.cluster.version().to_owned();
-                    self.actions.notices.push(LogEvent::VersionUpdated(version));
+                    self.cx.log(LogEvent::VersionUpdated(version));
                 }
                 // The entry has cleared the lease's checkpoint, so the renewal that waited for that can be retried.
                 Waiter::Renewal(id, caller) => self.renew(caller, id),
-                Waiter::Downgrade(caller, _) => self.reply(caller.token, SubmitResult::Done),
+                Waiter::Downgrade(caller, _) => self.cx.reply(caller.token, SubmitResult::Done),
                 // Configuration changes get their reply when they are applied. No entry has the id of a rejected request.
                 Waiter::Internal | Waiter::Change { .. } | Waiter::AwaitingNospaceAlarm(_) => {}
             }
         }
-        self.shared_status
-            .set_pending(self.callers.waiters.len() as u64);
+        self.proposals.publish_pending(&self.cx);
         if alarm_is_due {
-            self.raise_nospace_alarm(over_quota);
+            self.proposals.raise_nospace_alarm(
+                &mut self.cx,
+                &mut self.node,
+                &self.stores,
+                &self.peers,
+                over_quota,
+            );
         }
     }
 
@@ -283,9 +313,58 @@ impl Member {
         let outcome = SubmitResult::Applied(applied);
         match request {
             Some(Request::Compaction(r)) if r.physical => {
-                self.callers.compactions.delay_reply(token, outcome);
+                self.storage.reply_after_compaction(token, outcome)
             }
-            _ => self.reply(token, outcome),
+            _ => self.cx.reply(token, outcome),
         }
+    }
+
+    /// Passes the configuration change at `index` to raft, after the stores have applied or rejected it. Also logs it,
+    /// and tells the driver to update its connections, or to stop if this member was removed. Returns the result for
+    /// its caller, if that waits here. An error is fatal.
+    fn apply_conf_change(
+        &mut self,
+        index: u64,
+        applied: &AppliedChange,
+    ) -> Result<Option<(Token, SubmitResult)>, ApplyError> {
+        if matches!(applied.result, Err(ChangeError::TooManyLearners)) {
+            self.guard.note_rejected_learner();
+        }
+        log_applied_change(&mut self.cx, &self.stores.cluster, applied);
+        let reconfigured = self.node.reconfigure(applied);
+        reconfigured.map_err(|source| ApplyError::Raft { index, source })?;
+        update_connections(&mut self.cx, applied);
+        // A WAL snapshot stores the current configuration, so none may be taken at an index before this change.
+        self.storage.set_conf_index(index);
+        // Raft drops other member changes while one is pending, so those that still wait may have to be proposed again.
+        self.proposals.mark_conf_changes_lost(&self.cx);
+        let Some((token, id)) = self
+            .proposals
+            .take_change_waiter(applied.change.id.unwrap_or(0))
+        else {
+            return Ok(None);
+        };
+        Ok(Some((
+            token,
+            result_of_change(&mut self.cx, &self.stores.cluster, applied, id),
+        )))
+    }
+
+    /// Handles a new cluster version: logs it, and stops the member if it is higher than the member supports. If it is
+    /// lower than `before`, forces a WAL snapshot, after which older entries no longer hold up the storage version.
+    ///
+    /// Source: etcd v3.7.1 server/etcdserver/apply/backend.go ClusterVersionSet.
+    fn handle_cluster_version_change(&mut self, before: &str) {
+        let version = self.stores.cluster.version().to_owned();
+        let lowered = Version::parse(before) > Version::parse(&version);
+        if lowered {
+            self.storage
+                .force_snapshot_at(self.applying.applied().index);
+        }
+        self.cx.log(LogEvent::ClusterVersion {
+            before: before.to_owned(),
+            version,
+        });
+        check_cluster_version(&mut self.cx, &self.stores.cluster);
     }
 }

@@ -1,150 +1,69 @@
-//! All queues in which callers wait for a result.
-//!
-//! Each method of [`Callers`] names all queues in a pattern, so that a new queue cannot be left out of one.
+//! What concerns the waiting callers of all parts. A part with a new queue of callers belongs into each function here.
 use super::Member;
-use super::apply_wait::ApplyWaits;
-use super::compaction::Compactions;
-use super::leader_transfer::LeaderTransfers;
-use super::lease_lists::ListJobs;
-use super::leases::LeaseRenewals;
-use crate::read_index::{OWN_READ, ReadIndexQueue, WaitingRead};
-use crate::waiters::{Deadline, Waiter, Waiters};
-use crate::{Error, SubmitResult, Token};
+use crate::Token;
 
-/// The queues of waiting callers.
-#[derive(Default)]
-pub(super) struct Callers {
-    /// Wait for the entries that they have proposed.
-    pub(super) waiters: Waiters,
-    /// Wait for a read index.
-    pub(super) reads: ReadIndexQueue,
-    /// Wait for the next leader.
-    pub(super) transfers: LeaderTransfers,
-    /// Wait until the committed entries are applied.
-    pub(super) apply_waits: ApplyWaits,
-    /// Wait for the revocation of an expired lease.
-    pub(super) renewals: LeaseRenewals,
-    /// Wait for the end of a physical compaction.
-    pub(super) compactions: Compactions,
-    /// Wait for a long list.
-    pub(super) list_jobs: ListJobs,
-}
-
-/// Callers whose deadline is over.
-struct Expired {
-    waiters: Vec<(Deadline, Waiter)>,
-    renewals: Vec<Token>,
-    reads: Vec<WaitingRead>,
-}
-
-impl Callers {
-    /// Removes a disconnected caller from all queues.
-    pub(super) fn cancel(&mut self, token: Token) {
-        let Self {
-            waiters,
-            reads,
-            transfers,
-            apply_waits,
-            renewals,
-            compactions,
-            list_jobs,
-        } = self;
-        waiters.cancel(token);
-        reads.cancel(token);
-        transfers.cancel(token);
-        apply_waits.cancel(token);
-        renewals.cancel(token);
-        compactions.cancel(token);
-        list_jobs.cancel(token);
-    }
-
-    /// Returns the lengths of the queues by name, for [`Member::pending_counts`].
-    pub(super) fn counts(&self) -> [(&'static str, usize); 6] {
-        let Self {
-            waiters,
-            reads,
-            transfers,
-            apply_waits,
-            renewals,
-            compactions,
-            // The type that `pending_counts` returns has no place for these.
-            list_jobs: _,
-        } = self;
+impl Member {
+    /// Returns the number of waiting requests and unfinished jobs, by name. All are 0 if the member is idle.
+    ///
+    /// Tests use it to check that nothing remains.
+    pub fn pending_counts(&self) -> [(&'static str, usize); 13] {
+        let proposals = self.proposals.counts();
+        let log = self.node.store();
         [
-            ("proposals", waiters.len()),
-            ("reads", reads.len()),
-            ("renewals", renewals.len()),
-            ("moves of leadership", transfers.len()),
-            ("requests for entries to be applied", apply_waits.len()),
-            ("compactions", compactions.callers()),
+            ("proposals", proposals.waiters),
+            ("proposals that no leader has taken", proposals.unproposed),
+            ("proposals of others", proposals.forwarded),
+            ("reads", self.reads.caller_count()),
+            ("reads of others", self.reads.early_request_count()),
+            ("renewals", self.leases.renewal_count()),
+            ("moves of leadership", self.transfers.caller_count()),
+            (
+                "requests for entries to be applied",
+                self.applying.caller_count(),
+            ),
+            ("compactions", self.storage.caller_count()),
+            ("writes of the log", self.node.pending_sync_count()),
+            ("entries in the backlog", self.applying.backlog().len()),
+            ("batches read for followers", log.retained.batch_count()),
+            ("snapshots to be sent", self.node.unsent_snapshot_count()),
         ]
     }
 
-    /// Removes and returns the callers whose deadline is over.
-    fn take_expired(&mut self, now_ms: u64) -> Expired {
-        let Self {
-            waiters,
-            reads,
-            renewals,
-            // `process_ready` ends these, after it has checked whether they have succeeded.
-            transfers: _,
-            apply_waits: _,
-            // These have no deadline.
-            compactions: _,
-            list_jobs: _,
-        } = self;
-        Expired {
-            waiters: waiters.expire(now_ms),
-            renewals: renewals.take_expired(now_ms),
-            reads: reads.expire(now_ms),
-        }
+    /// Returns the number of unfinished list jobs, which [`Self::pending_counts`] lacks.
+    #[doc(hidden)]
+    pub fn pending_lists(&self) -> usize {
+        self.leases.pending_lists()
     }
 
-    /// Empties all queues, because the member stops. Returns the waiters for proposals, and the results of all others.
-    fn drain(&mut self) -> (Vec<Waiter>, Vec<(Token, SubmitResult)>) {
-        let Self {
-            waiters,
-            reads,
-            transfers,
-            apply_waits,
-            renewals,
-            compactions,
-            list_jobs,
-        } = self;
-        // `OWN_READ` marks a read that the member itself has started, so no caller waits for its result.
-        let readers = reads.drain().into_iter().map(|read| read.token);
-        let stopped = readers
-            .filter(|token| *token != OWN_READ)
-            .chain(transfers.drain())
-            .chain(apply_waits.drain())
-            .chain(list_jobs.drain())
-            .chain(renewals.step_down());
-        let mut results = compactions.drain_callers();
-        results.extend(stopped.map(|token| (token, SubmitResult::Failed(Error::Stopped))));
-        (waiters.drain(), results)
+    /// Removes a disconnected caller from all queues.
+    pub(super) fn cancel_caller(&mut self, token: Token) {
+        self.proposals.cancel(token);
+        self.storage.cancel(token);
+        self.reads.cancel(token);
+        self.transfers.cancel(token);
+        self.applying.cancel(token);
+        self.leases.cancel(token);
     }
-}
 
-impl Member {
-    /// Fails the callers whose deadline is over.
+    /// Fails the callers whose deadline is over. `process_ready` does that for transfers and for waits until entries are applied, after
+    /// it has checked whether they have succeeded. Compactions and lists have no deadline.
     pub(super) fn expire_callers(&mut self) {
-        let expired = self.callers.take_expired(self.now_ms);
-        self.fail_expired_waiters(expired.waiters);
-        for token in expired.renewals {
-            self.reply(token, SubmitResult::Failed(Error::Timeout));
-        }
-        self.record_read_timeouts(expired.reads.len());
-        for read in expired.reads {
-            self.fail_read(read, Error::Timeout);
+        self.proposals
+            .expire(&mut self.cx, &self.node, &self.stores.cluster, &self.peers);
+        self.leases.expire_renewals(&mut self.cx);
+        let has_own_read_failed = self.reads.expire(&mut self.cx);
+        if has_own_read_failed {
+            self.membership.retry_publishing();
         }
     }
 
     /// Gives every waiting caller a result, because the member stops.
     pub(super) fn stop_callers(&mut self) {
-        let (waiters, results) = self.callers.drain();
-        for waiter in waiters {
-            self.fail_waiter(waiter, Error::Stopped);
-        }
-        self.actions.replies.extend(results);
+        self.proposals.stop(&mut self.cx);
+        self.storage.stop(&mut self.cx);
+        self.reads.stop(&mut self.cx);
+        self.transfers.stop(&mut self.cx);
+        self.applying.stop(&mut self.cx);
+        self.leases.stop(&mut self.cx);
     }
 }

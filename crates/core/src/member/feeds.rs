@@ -3,10 +3,9 @@ use quorate_wal::LastCommitted;
 
 use super::Member;
 use crate::CommittedEntry;
-use crate::feed::{FeedError, FeedId, FeedReply, Location};
+use crate::feed::{FeedError, FeedId, FeedReply, Location, Subscriptions};
 use crate::raft_conversion::wal_entry_from_raft;
 
-#[doc(hidden)]
 impl Member {
     /// Opens a feed, and keeps the write-ahead log from the entry `first` on for it.
     ///
@@ -15,39 +14,44 @@ impl Member {
     ///
     /// # Errors
     /// [`FeedError::TooMany`], [`FeedError::Stopped`].
+    #[doc(hidden)]
     pub fn open_feed(&mut self, first: u64, lag_bytes_max: u64) -> Result<FeedId, FeedError> {
-        self.feeds.open(first, lag_bytes_max, self.applied.index)
+        let applied = self.applying.applied().index;
+        self.feeds().open(first, lag_bytes_max, applied)
     }
 
     /// Requests the entries from `next` on, and stops keeping earlier ones for this feed. [`Self::take_output`] returns
     /// one reply, once there is an entry or the feed has ended.
+    #[doc(hidden)]
     pub fn request_feed(&mut self, id: FeedId, next: u64) {
-        self.feeds.request(id, next);
+        self.feeds().request(id, next);
     }
 
     /// Keeps the write-ahead log from the entry `first` on for a feed, without a request. A feed that has ended begins anew
     /// if `first` has advanced.
+    #[doc(hidden)]
     pub fn keep_feed_from(&mut self, id: FeedId, first: u64) {
-        self.feeds.keep_from(id, first, self.applied.index);
+        let applied = self.applying.applied().index;
+        self.feeds().keep_from(id, first, applied);
     }
 
     /// Closes a feed, also one that has ended. Its last request gets no reply.
+    #[doc(hidden)]
     pub fn close_feed(&mut self, id: FeedId) {
-        self.feeds.close(id);
+        self.feeds().close(id);
     }
 
     /// Returns the next reply to [`Self::request_feed`], if there is one.
     pub(super) fn take_feed_reply(&mut self) -> Option<(FeedId, Result<FeedReply, FeedError>)> {
-        let (id, first) = self.feeds.take_request(self.applied.index)?;
+        let applied = self.applying.applied().index;
+        let (id, first) = self.feeds().take_request(applied)?;
         Some((id, first.map(|first| FeedReply(self.locate_entries(first)))))
     }
-}
 
-impl Member {
     /// Ends the feeds that hold back too much of the log.
     pub(super) fn end_lagging_feeds(&mut self) {
-        if self.feeds.is_active() {
-            self.feeds.end_lagging(self.log_room_bytes());
+        if self.feeds().is_active() {
+            self.feeds.end_lagging(self.cx.log_room_bytes());
         }
     }
 
@@ -55,11 +59,12 @@ impl Member {
     /// returns what the reader needs to get them from the write-ahead log.
     fn locate_entries(&self, first: u64) -> Location {
         let log = self.node.store();
-        let applied = self.applied;
-        let entries_max = self.thresholds.feed_entries;
-        let bytes_max = self.thresholds.feed_bytes;
+        let applied = self.applying.applied();
+        let entries_max = self.cx.thresholds.feed_entries;
+        let bytes_max = self.cx.thresholds.feed_bytes;
         let digest_at = |index| {
-            self.digest_at(index)
+            self.applying
+                .digest_at(index)
                 .or_else(|| self.feeds.digest_at(index))
         };
         if first < log.first_kept() {
@@ -86,5 +91,13 @@ impl Member {
             });
         }
         Location::Memory(entries)
+    }
+
+    /// Returns the feeds. All of them have ended if the member has failed.
+    pub(super) fn feeds(&mut self) -> &mut Subscriptions {
+        if self.cx.has_failed() {
+            self.feeds.stop();
+        }
+        &mut self.feeds
     }
 }

@@ -1,7 +1,7 @@
 //! Settings of a member beyond [`Config`](crate::Config), which is exhaustive and cannot gain fields.
 use quorate_proto::etcdserverpb as pb;
 
-use super::{Member, Stopwatch};
+use crate::parts::context::Stopwatch;
 use crate::{Lineage, Thresholds};
 
 /// Optional features of a member. The default enables none that needs more than [`Member::take_actions`].
@@ -69,62 +69,6 @@ impl Default for MemberOptions {
             reads_wal: false,
             stopwatch: Stopwatch::default(),
             thresholds: Thresholds::default(),
-        }
-    }
-}
-
-impl Member {
-    /// Applies the options and starts the member, which applies the committed entries of the recovered log.
-    pub(super) fn start_with(&mut self, options: MemberOptions) {
-        let MemberOptions {
-            history: lineage,
-            remotes,
-            is_new_history,
-            expects_member_lists,
-            leader_within_ms,
-            rejoins,
-            keeps_authors,
-            has_priority_requests,
-            hands_over_leadership,
-            disarms,
-            is_read_replica,
-            has_leader_in_headers,
-            small_flush_interval_ms,
-            turn_work,
-            has_list_jobs,
-            reads_wal,
-            stopwatch,
-            // The constructor has taken these.
-            thresholds: _,
-        } = options;
-        self.leader_due_ms = leader_within_ms.map(|ms| self.now_ms + ms);
-        self.rejoins = rejoins;
-        self.own_revisions = keeps_authors.then(Default::default);
-        self.has_priority_requests = has_priority_requests;
-        self.hands_over = hands_over_leadership;
-        self.quota_monitor.keeps_alarms = !disarms;
-        self.flush.small_interval_ms = small_flush_interval_ms;
-        self.callers.list_jobs.is_enabled = has_list_jobs;
-        self.catch_up.reads_wal = reads_wal;
-        self.shared_status.set_read_replica(is_read_replica);
-        if has_leader_in_headers {
-            self.shared_status.enable_leader_in_headers();
-        }
-
-        self.start();
-
-        // These options are set only after the start. The recovered entries must be applied without jobs or
-        // measurements, and the checks of the history need the state after them.
-        self.long_writes.turn_work = turn_work;
-        self.set_stopwatch(stopwatch);
-        if expects_member_lists {
-            self.expect_member_lists();
-        }
-        if is_new_history {
-            self.set_new_history();
-        }
-        if let Some(lineage) = lineage {
-            self.expect_introductions(lineage, &remotes);
         }
     }
 }

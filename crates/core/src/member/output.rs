@@ -2,7 +2,10 @@
 use quorate_mvcc::KeyIndexBuilder;
 use quorate_proto::MemberId;
 
-use super::{ListJob, LogReadJob, Member, OwnRevision, SkippedRevisions};
+use super::Member;
+use crate::parts::leases::ListJob;
+use crate::parts::proposals::{OwnRevision, SkippedRevisions};
+use crate::parts::raft_node::LogReadJob;
 use crate::{Actions, FeedError, FeedId, FeedReply, Lineage, LongWriteJob};
 
 /// Everything that a member hands to its driver after an input.
@@ -42,22 +45,42 @@ impl Member {
     #[doc(hidden)]
     pub fn take_output(&mut self) -> Output {
         let actions = self.take_actions();
-        let (own_revisions, skipped_revisions) = self.take_own_revisions();
+        let (own_revisions, skipped_revisions) = self.proposals.take_own_revisions();
         Output {
             key_index: actions
                 .install
-                .and_then(|install| self.take_key_index(install)),
+                .and_then(|install| self.node.take_key_index(install)),
             actions,
-            long_write: self.take_long_write(),
-            list_job: self.callers.list_jobs.start_next(&self.stores.lessor),
-            log_read: self.take_log_read(),
-            introductions: self.take_introductions(),
-            is_rejected: std::mem::take(&mut self.pending_removals.is_rejected),
-            unstored_history: self.take_unstored_lineage(),
+            long_write: self.applying.take_long_write(),
+            list_job: self.leases.start_list_job(&self.stores),
+            log_read: self.node.take_log_read(&self.cx, self.applying.applied()),
+            introductions: self.guard.take_introductions(),
+            is_rejected: self.guard.take_rejection(),
+            unstored_history: self.guard.take_unstored_lineage(),
             own_revisions,
             skipped_revisions,
             feed_replies: std::iter::from_fn(|| self.take_feed_reply()).collect(),
-            missed_since_ms: self.failover.missed_since_ms.take(),
+            missed_since_ms: self.elections.take_missed_since_ms(),
         }
+    }
+
+    /// Returns the actions that arose since the last call. The release of WAL segments is limited to those that no open
+    /// feed and no follower needs any more.
+    pub fn take_actions(&mut self) -> Actions {
+        let mut actions = std::mem::take(&mut self.cx.actions);
+        // The same snapshot may have arrived again, and raft may have accepted it. Its files are then still needed.
+        let unused = &mut actions.unused_images;
+        unused.retain(|index| !self.node.is_snapshot_wanted(*index));
+        if actions.release_log.is_some() {
+            self.node.update_kept_entries(
+                &mut self.cx,
+                &self.stores.backend,
+                self.applying.applied(),
+            );
+        }
+        let kept_after = self.node.wal_kept_after();
+        actions.release_log = self.feeds().hold_back(actions.release_log, kept_after);
+        self.node.lose_wal_until(actions.release_log.unwrap_or(0));
+        actions
     }
 }

@@ -1,0 +1,37 @@
+//! The parts of a [`Member`](crate::Member). Each one owns the state of one job.
+//!
+//! A part gets what it needs as arguments, and never calls the member. It calls only the parts above it in this table. It puts work for
+//! the driver into the [`Context`], and returns work for a later part to the member, for example as a [`NextStep`].
+//!
+//! | part | owns |
+//! |---|---|
+//! | [`context`] | the settings, the clock, request ids, the status for other threads, and the work for the driver |
+//! | [`raft_node`] | raft with its log in memory, the writes to the WAL, and the entries and snapshots for followers |
+//! | [`applying`] | the applied index, the committed entries that wait, and the work budget of a turn |
+//! | [`peers`] | the connections to the other members, and their conditions |
+//! | [`guard`] | the lineage, the evidence of lost data, and a suspension. It decides which messages raft gets |
+//! | [`elections`] | election timeouts, and the early election after the loss of a leader |
+//! | [`transfers`] | leader transfers and priorities |
+//! | [`storage`] | flushes, compactions and WAL snapshots |
+//! | [`proposals`] | proposals that wait for a leader or for their result, and their authors |
+//! | [`reads`] | linearizable reads |
+//! | [`leases`] | renewals, expiry, checkpoints and lists of leases |
+//! | [`membership`] | the checks of member changes, this member's attributes, and the cluster version |
+//! | [`quota_monitor`] | the quota, and the way out of a NOSPACE alarm |
+//!
+//! [`Context`]: context::Context
+//! [`NextStep`]: next_step::NextStep
+pub(crate) mod applying;
+pub(crate) mod context;
+pub(crate) mod elections;
+pub(crate) mod guard;
+pub(crate) mod leases;
+pub(crate) mod membership;
+pub(crate) mod next_step;
+pub(crate) mod peers;
+pub(crate) mod proposals;
+pub(crate) mod quota_monitor;
+pub(crate) mod raft_node;
+pub(crate) mod reads;
+pub(crate) mod storage;
+pub(crate) mod transfers;

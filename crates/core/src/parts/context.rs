@@ -1,0 +1,117 @@
+//! What all parts share: the settings, the clock, and the way to the driver.
+use std::sync::Arc;
+
+use crate::actions::{FailureKind, LogEvent};
+use crate::config::Config;
+use crate::handles::{CurrentStores, StoreHandles};
+use crate::ids::RequestIds;
+use crate::status::MemberStatus;
+use crate::waiters::Caller;
+use crate::{Actions, Error, SubmitResult, Thresholds, Token};
+
+/// Divisor of the room on the disk. The quotient is the size of the entries that triggers a snapshot, unless it is
+/// below [`TIGHT_LOG_BYTES`].
+const DISK_ROOM_DIVISOR: u64 = 4;
+const TIGHT_LOG_BYTES: u64 = 2 << 20;
+
+pub(crate) struct Context {
+    pub(crate) config: Config,
+    pub(crate) thresholds: Thresholds,
+    /// Status that other threads read.
+    pub(crate) status: Arc<MemberStatus>,
+    /// Handles with which other threads read the stores.
+    pub(crate) current_stores: CurrentStores,
+    pub(crate) ids: RequestIds,
+    pub(crate) stopwatch: Stopwatch,
+    pub(crate) now_ms: u64,
+    started_ms: u64,
+    pub(crate) actions: Actions,
+    /// Cause of the first fatal error. The member then does nothing more, and a restart recovers it.
+    pub(crate) failure: Option<FailureKind>,
+}
+
+/// Clock for measurements. Its values are only reported and never influence the member, so that runs stay reproducible.
+#[derive(Clone, Copy, Debug)]
+pub struct Stopwatch {
+    /// Returns nanoseconds since a fixed moment. Never goes back.
+    pub now_ns: fn() -> u64,
+    /// Duration above which the apply of a request is logged as slow, in nanoseconds.
+    pub slow_apply_ns: u64,
+}
+
+impl Default for Stopwatch {
+    /// Returns a stopwatch that always reads 0.
+    fn default() -> Self {
+        Self {
+            now_ns: || 0,
+            slow_apply_ns: u64::MAX,
+        }
+    }
+}
+
+impl Context {
+    pub(crate) fn new(
+        config: Config,
+        thresholds: Thresholds,
+        handles: StoreHandles,
+        now_ms: u64,
+    ) -> Self {
+        Self {
+            status: Arc::new(MemberStatus::new(config.cluster_id, config.member_id)),
+            current_stores: CurrentStores::new(handles),
+            ids: RequestIds::new(config.member_id, config.start_unix_ms),
+            config,
+            thresholds,
+            stopwatch: Stopwatch::default(),
+            now_ms,
+            started_ms: now_ms,
+            actions: Actions::default(),
+            failure: None,
+        }
+    }
+
+    /// Returns the wall clock, in milliseconds since 1970.
+    pub(crate) fn unix_ms(&self) -> u64 {
+        self.config.start_unix_ms + (self.now_ms - self.started_ms)
+    }
+
+    /// Adds an event to the operator's log.
+    pub(crate) fn log(&mut self, event: LogEvent) {
+        self.actions.notices.push(event);
+    }
+
+    /// Replies to callers that the member stops.
+    pub(crate) fn reply_stopped(&mut self, tokens: impl IntoIterator<Item = Token>) {
+        for token in tokens {
+            self.reply(token, SubmitResult::Failed(Error::Stopped));
+        }
+    }
+
+    /// Returns the size of the entries that the disk has room for. On a nearly full disk the log is kept short.
+    pub(crate) fn log_room_bytes(&self) -> u64 {
+        (self.status.disk_room() / DISK_ROOM_DIVISOR).max(TIGHT_LOG_BYTES)
+    }
+
+    /// Returns a caller whose deadline is one request timeout from now.
+    pub(crate) fn caller(&self, token: Token) -> Caller {
+        Caller {
+            token,
+            ends_ms: self.now_ms + self.config.request_timeout_ms(),
+        }
+    }
+
+    /// Stops the member with a fatal error. Only the first reason is kept. Raft is driven no further, and
+    /// [`Member::stop`](crate::Member::stop) replies to the waiting callers. Actions that were requested before are still executed.
+    pub(crate) fn fail_member(&mut self, kind: FailureKind, why: String) {
+        self.failure.get_or_insert(kind);
+        self.actions.fatal.get_or_insert(why);
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.failure.is_some()
+    }
+
+    pub(crate) fn reply(&mut self, token: Token, outcome: SubmitResult) {
+        self.actions.replies.push((token, outcome));
+    }
+}

@@ -437,7 +437,7 @@ impl Deletion {
         if self.container.is_some() {
             // Without revisions, the command searches for the beginning of the deletion.
             match self.is_finished && self.has_beginning {
-                true => format!("quoratectl undo {keys} {revisions}"),
+                true => format!("quoratectl undo {keys} --only-deleted {revisions}"),
                 false => format!("quoratectl undo {keys}"),
             }
         } else if self.first_revision == last {

@@ -119,7 +119,21 @@ fn follow_page(site: &mut Site, prefix: &str) {
     paste_last_command(site, &output);
     thread::sleep(SHORT_SETTLING);
     assert_objects(site, &expected, &["Pod", "ReplicaSet"]);
+    undo_running_deletion(site, &undo);
     plane.assert_running();
+}
+
+/// Undoes the deletion of the namespace while its controller is at work.
+fn undo_running_deletion(site: &mut Site, undo: &Block) {
+    site.sh(r#"seq -f '{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"c%g"}}' 300 | kubectl -n shop create --validate=false -f -"#);
+    let list =
+        "kubectl -n shop get cm,secrets,deploy,sts,widgets -o custom-columns=:kind,:metadata.name";
+    let before = site.sh(list);
+    site.sh("kubectl delete namespace shop --wait=false
+        while kubectl -n shop get configmap c1; do :; done");
+    site.sh(undo.script);
+    thread::sleep(SHORT_SETTLING);
+    assert_eq!(site.sh(list), before);
 }
 
 #[test]

@@ -141,6 +141,101 @@ fn undo_of_a_stuck_namespace_keeps_later_writes_and_can_be_repeated() {
 }
 
 #[test]
+fn undo_of_a_running_deletion_brings_back_what_is_deleted_after_the_stop() {
+    let _turn = share_machine();
+    let site = Site::start(1);
+    let output = site.sh(
+        r#"object() { quoratectl put /registry/$1 "{\"metadata\":{\"uid\":\"$1\"${2-}}}"; }
+        for path in namespaces/shop secrets/shop/first secrets/shop/late configmaps/shop/patched; do object $path; done
+        object namespaces/shop ',"deletionTimestamp":"t"'
+        quoratectl del /registry/secrets/shop/first
+        object configmaps/shop/patched ',"later":1'
+        quoratectl del /registry/configmaps/shop/patched
+        finish_pass() {
+            while quoratectl get /registry/namespaces/shop | grep -q deletionTimestamp; do sleep 0.05; done
+            object pods/shop/substitute
+            quoratectl del /registry/pods/shop/substitute
+            quoratectl del /registry/secrets/shop/late
+        }
+        finish_pass &
+        quoratectl undo --namespace shop --yes
+        wait"#,
+    );
+    assert_has(
+        &output,
+        &[
+            "has not ended",
+            "create /registry/secrets/shop/late",
+            "rolled back: 4",
+        ],
+    );
+    let keys = site.sh(ALL_KEYS);
+    assert_has(&keys, &["shop/first", "shop/late", "later"]);
+    assert!(!keys.contains("substitute"), "{keys}");
+}
+
+#[test]
+fn deleted_keys_that_somebody_has_written_since_stay_as_they_are() {
+    let _turn = share_machine();
+    let mut site = Site::start(1);
+    site.sh("for key in 1 2 3 4; do quoratectl put /a/$key old; done
+        quoratectl put /a/lock 1 --lease $(quoratectl lease grant 600 | cut -d ' ' -f 2)
+        quoratectl del /a/1; quoratectl put /a/1 between; quoratectl del /a/lock
+        for key in 2 3 4; do quoratectl del /a/$key; done");
+    let history = site.sh("quoratectl history '/a/*'");
+    let output = paste_last_command(&mut site, &history);
+    assert_has(
+        &output,
+        &["3 to create, 0 to change", "1 skipped", "left out: 1"],
+    );
+
+    site.sh("quoratectl put /a/2 later; quoratectl del /a/3");
+    let expected = "/a/1 between /a/2 later /a/4 old /app/config first\n";
+    paste_last_command(&mut site, &history);
+    assert_eq!(site.sh(ALL_KEYS), expected);
+    site.sh("quoratectl undo --exact /a/2 --only-deleted --to-revision 6 --yes");
+    assert_eq!(site.sh(ALL_KEYS), expected);
+}
+
+#[test]
+fn reversal_warns_of_the_writes_of_other_clients() {
+    let _turn = share_machine();
+    let site = Site::start(1);
+    // An owned object makes the command wait for the garbage collector.
+    let output = site.sh(r#"KEY=/registry/replicasets/shop/r
+        quoratectl put $KEY '{"metadata":{"uid":"r","ownerReferences":[{"uid":"d"}]}}'
+        quoratectl del $KEY
+        timeout 30 sh -c "until quoratectl get $KEY | grep -q uid; do sleep 0.1; done; quoratectl put /outside 1; quoratectl put ${KEY}2 1" &
+        quoratectl undo /registry/ --only-deleted --to-revision 3 --yes
+        wait"#);
+    assert_has(
+        &output,
+        &["also undoes the writes of other clients to 1 keys"],
+    );
+}
+
+#[test]
+fn signal_leaves_no_replaced_key_deleted() {
+    let _turn = share_machine();
+    let site = Site::start(1);
+    let counts = site.sh(
+        r#"fill() { for part in $(seq 20); do { echo; seq -f "put /a/$part/%g $1" 100; echo; echo; } | quoratectl txn; done; }
+        count() { quoratectl get --prefix /a/ --keys-only | grep -c a; }
+        revision() { quoratectl get marker -w fields | sed -n 's/"Revision" : //p'; }
+        { fill old; quoratectl del --prefix /a/; fill new; } > /dev/null
+        for round in 1 2 3 4; do
+            before=$(revision)
+            quoratectl undo /a/ --to-revision 22 --yes > output 2>&1 &
+            until [ $(revision) -gt $before ] || grep -q '0 to change, 0' output; do :; done
+            kill $! 2> /dev/null || true
+            wait $! || true
+            count
+        done"#,
+    );
+    assert_eq!(counts, "2000\n".repeat(4));
+}
+
+#[test]
 fn dependent_that_is_collected_after_its_undo_is_written_again() {
     let _turn = share_machine();
     let site = Site::start(1);

@@ -44,6 +44,11 @@ pub(in crate::run) fn format(time_ms: u64) -> String {
     time.strftime("%Y-%m-%d %H:%M:%S%.3f %:z").to_string()
 }
 
+/// Returns the approximate time that follows a revision in a line, or nothing if it is unknown.
+pub(in crate::run) fn about(time_ms: Option<u64>) -> String {
+    time_ms.map_or_else(String::new, |ms| format!(", about {}", format(ms)))
+}
+
 /// Formats a time with the name of the local zone.
 pub(in crate::run) fn format_with_zone(time_ms: u64) -> String {
     let zone = local_zone().unwrap_or(TimeZone::UTC);

@@ -108,9 +108,9 @@ impl<'a> Past<'a> {
         self.read_from(next, location, since_ms, visitor).await
     }
 
-    /// Leaves out the changes after a revision.
-    pub(super) fn end_at(&mut self, revision: i64) {
-        self.now.revision = self.now.revision.min(revision);
+    /// Returns the last revision that is read.
+    pub(super) fn revision(&self) -> i64 {
+        self.now.revision
     }
 
     /// Shows `visitor` the changes from revision `next` on. Of the archive, it may leave out those before `since_ms`.

@@ -70,6 +70,16 @@ impl ChangeWriter {
 }
 
 impl ChangeReader {
+    /// Continues the file. Its positions stay valid.
+    pub(super) fn into_writer(self) -> Outcome<ChangeWriter> {
+        let mut file = self.file.into_inner();
+        file.seek(SeekFrom::End(0)).map_err(failed)?;
+        Ok(ChangeWriter {
+            file: BufWriter::new(file),
+            len: self.len,
+        })
+    }
+
     /// Reads the next change. Returns `None` after the last one.
     pub(super) fn read_next(&mut self) -> Outcome<Option<Change>> {
         let has_more = self.position < self.len;

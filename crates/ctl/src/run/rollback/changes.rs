@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 
 use quorate_client::RetryPolicy;
-use quorate_kubernetes::{Identity, Registry, Written, is_terminating};
+use quorate_kubernetes::{Registry, Written, is_terminating};
 use quorate_proto::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
 use quorate_proto::mvccpb::KeyValue;
 use serde::Serialize;
 
-use super::Earlier;
 use super::change_file::{Change, ChangeReader, ChangeWriter};
-use super::last_versions::LastVersions;
+use super::earlier::{Earlier, Verdict};
 use super::needs::Needs;
 use super::pages::Pages;
 use super::report::Report;
@@ -30,8 +29,20 @@ pub(super) struct Counts {
     pub(super) deleted: u64,
     /// Keys that stay as they are, because their lease has ended.
     pub(super) skipped: u64,
-    /// Keys that stay as they are, because they were changed after `--until-revision`.
+    /// Keys that stay as they are, because they were changed after the changes that are undone.
     pub(super) superseded: u64,
+}
+
+/// What happens to a key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Action {
+    Create,
+    Change,
+    /// It is deleted, and then created with its old value.
+    Replace,
+    Delete,
+    /// It stays as it is, because its lease has ended.
+    Skip,
 }
 
 /// All changes, in the order of their keys.
@@ -39,6 +50,10 @@ pub(super) struct Changes<File = ChangeReader> {
     pub(super) counts: Counts,
     /// True if the selection has a key in any of the compared states.
     pub(super) has_keys: bool,
+    /// True if a namespace or a definition that is being deleted becomes intact again.
+    pub(super) stops_deletion: bool,
+    /// Warnings about what does not come back, or may be unwanted.
+    pub(super) warnings: Vec<String>,
     /// The objects of Kubernetes, whose order matters, with their positions in `object_file`.
     pub(super) objects: Vec<Written>,
     pub(super) positions: Vec<u64>,
@@ -46,20 +61,10 @@ pub(super) struct Changes<File = ChangeReader> {
     pub(super) other_file: File,
 }
 
-/// The versions of one key.
-struct Versions {
-    old: Option<KeyValue>,
-    /// The version to undo: that at `--until-revision`, or else the current one.
-    undone: Option<KeyValue>,
-    now: Option<KeyValue>,
-}
-
 impl Changes {
-    /// Compares the `old` state with the state `now`, and stores the writes that restore `old`. Lists them in `report`:
+    /// Compares the `earlier` states with the state `now`, and stores the writes that restore the keys. Lists them in `report`:
     /// all of them in a dry run, and otherwise the first `LISTED_MAX` of each kind. A key whose old lease no longer
     /// exists is skipped.
-    ///
-    /// With `until`, a key is only rolled back if it changed between `old` and `until`, and has not changed since.
     pub(super) async fn between<'a>(
         ctx: &'a Connected,
         earlier: &mut Earlier<'a>,
@@ -67,63 +72,57 @@ impl Changes {
         report: &mut Report,
     ) -> Outcome<Self> {
         let lists_all = ctx.flags.bool("dry-run");
-        let target = earlier.old.revision();
         let registry = registry(&ctx.flags);
         let mut needs = Needs::new(ctx, registry.clone());
         let mut changes = Changes::new();
         let mut young_keys = 0;
         // Whether each lease still exists. ID 0 stands for no lease, which never prevents a write.
         let mut leases = BTreeMap::from([(0, true)]);
-        while let Some(key) = first_key(earlier, now).await? {
+        while let Some(key) = earlier.next_key(now).await? {
             changes.has_keys = true;
-            let versions = Versions::take(&key, earlier, now)?;
-            let is_left_out = earlier.only_deleted && !versions.was_deleted(target);
-            if is_left_out || !versions.has_changed() {
-                continue;
-            }
+            let now = now.take(&key);
             let counts = &mut changes.counts;
-            // A key that changed again after `until` keeps its newer value.
-            if contents(&versions.undone) != contents(&versions.now) {
-                counts.superseded += 1;
-                if lists_all {
-                    report.list_kept(&key);
+            let old = match earlier.judge(&key, now.as_ref())? {
+                Verdict::Unchanged => continue,
+                Verdict::Superseded => {
+                    counts.superseded += 1;
+                    if lists_all {
+                        report.list_kept(&key);
+                    }
+                    continue;
                 }
-                continue;
-            }
-            let is_replacement = versions.is_another_object(&versions.now, target);
-            let (verb, count) = match &versions.old {
-                None => ("delete", &mut counts.deleted),
-                Some(kv) if !has_lease(ctx, &mut leases, kv.lease).await? => {
-                    ("skip", &mut counts.skipped)
-                }
-                Some(kv) if !needs.admit(kv, versions.now.is_none()).await? => continue,
-                Some(_) if is_replacement => ("replace", &mut counts.changed),
-                Some(_) if versions.now.is_some() => ("change", &mut counts.changed),
-                Some(_) => ("create", &mut counts.created),
+                Verdict::Restore(old) => old,
             };
-            *count += 1;
-            if lists_all || *count <= LISTED_MAX {
+            let action = match (&old, &now) {
+                (None, _) => Action::Delete,
+                (Some(old), _) if !has_lease(ctx, &mut leases, old.lease).await? => Action::Skip,
+                (Some(old), _) if !needs.admit(old, now.is_none()).await? => continue,
+                (Some(old), Some(now)) if earlier.is_another_object(old, now) => Action::Replace,
+                (Some(_), Some(_)) => Action::Change,
+                (Some(_), None) => Action::Create,
+            };
+            let verb = action.verb();
+            let count = counts.add(action);
+            if lists_all || count <= LISTED_MAX {
                 report.list_change(verb, &key);
-            } else if *count == LISTED_MAX + 1 {
+            } else if count == LISTED_MAX + 1 {
                 report
                     .text
                     .line(&format!("{verb:6} ... (--dry-run lists all)"));
             } else if count.is_multiple_of(1_000) {
                 show_progress(&format!("comparing: {} changes", counts.total()));
             }
-            if verb != "skip" {
-                let is_young = |old: &KeyValue| {
-                    earlier.last_versions.is_some() && old.create_revision > target
-                };
-                young_keys += u64::from(versions.old.as_ref().is_some_and(is_young));
-                changes.add(&registry, key, versions, is_replacement)?;
+            if action != Action::Skip {
+                young_keys += u64::from(old.as_ref().is_some_and(|old| earlier.is_young(old)));
+                changes.add(&registry, key, old, now, action)?;
             }
         }
         show_progress("");
-        report.warnings = needs.into_warnings().await;
+        changes.warnings = needs.into_warnings().await;
         if young_keys > 0 {
-            report.warnings.push(format!(
-                "{young_keys} of these keys were created after revision {target}; if they were deleted on purpose, select fewer keys"
+            changes.warnings.push(format!(
+                "{young_keys} of these keys were created after revision {}; if they were deleted on purpose, select fewer keys",
+                earlier.old.revision()
             ));
         }
         changes.finish()
@@ -135,6 +134,8 @@ impl Changes<ChangeWriter> {
         Self {
             counts: Counts::default(),
             has_keys: false,
+            stops_deletion: false,
+            warnings: Vec::new(),
             objects: Vec::new(),
             positions: Vec::new(),
             object_file: ChangeWriter::new(),
@@ -146,17 +147,22 @@ impl Changes<ChangeWriter> {
         &mut self,
         registry: &Registry,
         key: bytes::Bytes,
-        versions: Versions,
-        is_replacement: bool,
+        old: Option<KeyValue>,
+        now: Option<KeyValue>,
+        action: Action,
     ) -> Outcome {
-        let Versions { old, now, .. } = versions;
+        let container = registry
+            .parse(&key)
+            .and_then(|object| object.as_container());
+        self.stops_deletion |=
+            container.is_some() && now.as_ref().is_some_and(|kv| is_terminating(&kv.value));
         let either = old.as_ref().or(now.as_ref());
         let object = either.and_then(|kv| Written::of(registry, &key, &kv.value, now.is_none()));
         let change = Change {
             key,
             old,
             seen_revision: now.map_or(0, |kv| kv.mod_revision),
-            is_replacement,
+            is_replacement: action == Action::Replace,
         };
         let Some(object) = object else {
             return self.other_file.append(&change).map(drop);
@@ -170,6 +176,8 @@ impl Changes<ChangeWriter> {
         Ok(Changes {
             counts: self.counts,
             has_keys: self.has_keys,
+            stops_deletion: self.stops_deletion,
+            warnings: self.warnings,
             objects: self.objects,
             positions: self.positions,
             object_file: self.object_file.finish()?,
@@ -178,75 +186,35 @@ impl Changes<ChangeWriter> {
     }
 }
 
-impl Versions {
-    /// Takes a key from each state. Fails if an earlier one comes from a shadow's archive, and the current key cannot descend from it.
-    fn take<'a>(
-        key: &bytes::Bytes,
-        earlier: &mut Earlier<'a>,
-        now: &mut Pages<'a>,
-    ) -> Outcome<Self> {
-        let now = now.take(key);
-        let mut old = earlier.old.take_checked(key, now.as_ref())?;
-        if let Some(last_versions) = &mut earlier.last_versions {
-            old = last_versions.take(key)?.or(old);
-        }
-        let undone = match &mut earlier.until {
-            Some(until) => until.take_checked(key, now.as_ref())?,
-            None => now.clone(),
-        };
-        Ok(Self { old, undone, now })
-    }
-
-    /// Returns false if there is nothing to undo, because the key is as it was, either now or at `--until-revision`.
-    fn has_changed(&self) -> bool {
-        let old = contents(&self.old);
-        old != contents(&self.now) && old != contents(&self.undone)
-    }
-
-    /// Returns true if the version to undo shows that the old one, which is from `old_revision`, has been deleted or is being deleted.
-    fn was_deleted(&self, old_revision: i64) -> bool {
-        let is_gone = self
-            .undone
-            .as_ref()
-            .is_none_or(|kv| is_terminating(&kv.value));
-        self.old.is_some() && (is_gone || self.is_another_object(&self.undone, old_revision))
-    }
-
-    /// Returns true if a `later` version exists, and only has the name of the old one: the key has been deleted and created again.
-    fn is_another_object(&self, later: &Option<KeyValue>, old_revision: i64) -> bool {
-        let (Some(old), Some(later)) = (&self.old, later) else {
-            return false;
-        };
-        match (Identity::of(&old.value), Identity::of(&later.value)) {
-            (Some(old), Some(later)) => old.uid != later.uid,
-            _ => later.create_revision > old_revision.max(old.mod_revision),
+impl Action {
+    fn verb(self) -> &'static str {
+        match self {
+            Self::Create => "create",
+            Self::Change => "change",
+            Self::Replace => "replace",
+            Self::Delete => "delete",
+            Self::Skip => "skip",
         }
     }
 }
 
 impl Counts {
+    /// Counts a key, and returns the new number of its kind.
+    fn add(&mut self, action: Action) -> u64 {
+        let count = match action {
+            Action::Create => &mut self.created,
+            Action::Change | Action::Replace => &mut self.changed,
+            Action::Delete => &mut self.deleted,
+            Action::Skip => &mut self.skipped,
+        };
+        *count += 1;
+        *count
+    }
+
     /// Returns the number of keys that are written.
     pub(super) fn total(self) -> u64 {
         self.created + self.changed + self.deleted
     }
-}
-
-/// Returns the smallest key that any of the states has left.
-async fn first_key<'a>(
-    earlier: &mut Earlier<'a>,
-    now: &mut Pages<'a>,
-) -> Outcome<Option<bytes::Bytes>> {
-    let mut keys = Vec::from_iter(earlier.last_versions.as_ref().and_then(LastVersions::peek));
-    let states = [Some(&mut earlier.old), earlier.until.as_mut(), Some(now)];
-    for state in states.into_iter().flatten() {
-        keys.extend(state.peek().await?);
-    }
-    Ok(keys.into_iter().min())
-}
-
-/// Returns the value and the lease of a key that exists.
-fn contents(kv: &Option<KeyValue>) -> Option<(&[u8], i64)> {
-    kv.as_ref().map(|kv| (&kv.value[..], kv.lease))
 }
 
 /// Returns true if a lease still exists, which the server shows by a TTL that is not negative. `known` caches the

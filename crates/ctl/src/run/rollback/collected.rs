@@ -6,14 +6,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_insight::text::escape;
 use quorate_kubernetes::Identity;
-use quorate_proto::etcdserverpb::RangeRequest;
 
 use super::change_file::{Change, ChangeReader};
-use super::pages::range;
-use super::report::Report;
-use super::write::write_one;
+use super::pages;
+use super::write::Writer;
 use crate::failure::Outcome;
-use crate::run::invocation::{Connected, to_failure};
+use crate::run::invocation::Connected;
 use crate::terminal::show_progress;
 
 /// Time in which the garbage collector deletes an object that it takes for an orphan.
@@ -33,9 +31,9 @@ enum Fate {
 /// Waits until the restored objects at these positions of the file stay. Warns about those that do not.
 pub(super) async fn write_again(
     ctx: &Connected,
+    writer: &mut Writer<'_>,
     file: &mut ChangeReader,
     positions: &[u64],
-    report: &mut Report,
 ) -> Outcome {
     let mut has_written = !positions.is_empty();
     let mut rewrites = 0;
@@ -47,7 +45,7 @@ pub(super) async fn write_again(
             match fate_of(ctx, file.read_at(*position)?).await? {
                 Fate::Stays => {}
                 Fate::Collected(change) if rewrites < REWRITES_MAX => {
-                    write_one(ctx, change).await?;
+                    writer.rewrite(change).await?;
                     has_written = true;
                 }
                 Fate::Collected(Change { key, .. }) | Fate::Displaced(key) => {
@@ -59,7 +57,9 @@ pub(super) async fn write_again(
     }
     show_progress("");
     for key in lost {
-        report.warn(format!("{} was deleted or replaced again", escape(&key)));
+        writer
+            .report
+            .warn(format!("{} was deleted or replaced again", escape(&key)));
     }
     Ok(())
 }
@@ -72,11 +72,7 @@ async fn fate_of(ctx: &Connected, written: Change) -> Outcome<Fate> {
     else {
         return Ok(Fate::Stays);
     };
-    let request = RangeRequest {
-        key: written.key.clone(),
-        ..RangeRequest::default()
-    };
-    let now = range(ctx, &request).await.map_err(to_failure)?.kvs.pop();
+    let now = pages::current(ctx, &written.key).await?;
     if let Some(now) = &now {
         let present = Identity::of(&now.value).unwrap_or_default();
         if present.uid == old.uid {

@@ -103,20 +103,20 @@ impl LastDeletion {
 
     /// Describes it in one line.
     pub(super) fn describe(&self, container: &Container) -> String {
-        let time = self
-            .unix_ms
-            .map(|ms| format!(", about {}", moment::format(ms)));
+        let time = moment::about(self.unix_ms);
         let end = match self.ended {
-            Some(revision) if self.is_stopped => format!("was stopped in revision {revision}"),
+            Some(revision) if self.is_stopped => format!(
+                "was stopped in revision {revision}. To undo later deletions too, add --only-deleted --to-revision {}",
+                self.begun - 1
+            ),
             Some(revision) => format!("ended in revision {revision}"),
             None => "has not ended".to_owned(),
         };
         format!(
-            "The deletion of the {} {} began in revision {}{}, and {end}",
+            "The deletion of the {} {} began in revision {}{time}, and {end}",
             container.kind(),
             container.name(),
             self.begun,
-            time.unwrap_or_default()
         )
     }
 }

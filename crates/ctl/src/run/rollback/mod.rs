@@ -4,8 +4,9 @@ mod arguments;
 mod change_file;
 mod changes;
 mod collected;
+mod deleted_keys;
+mod earlier;
 mod last_deletion;
-mod last_versions;
 mod needs;
 mod old_state;
 mod pages;
@@ -13,35 +14,31 @@ mod report;
 mod snapshot_file;
 mod write;
 
-use quorate_archive::Target;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use quorate_insight::selection::Selection;
 use quorate_insight::text::quote_word;
+use tokio::sync::Mutex;
 
 use self::arguments::{Keys, Wanted, undo_command};
 use self::changes::Changes;
-use self::last_deletion::LastDeletion;
-use self::last_versions::LastVersions;
+use self::earlier::Earlier;
 use self::pages::{Origin, Pages};
 use self::report::Report;
+use self::write::{Left, Writer};
 use super::Invocation;
 use super::backup::confirm;
-use super::backup::opened::{Location, until_signal};
 use super::destination::Destination;
+use super::interrupt::Interrupt;
 use super::invocation::Connected;
 use super::past::header;
 use crate::failure::{Failure, Outcome};
-use crate::terminal::print_error;
+use crate::terminal::{print_error, show_progress};
 
-/// The earlier states that are compared with the current one.
-struct Earlier<'a> {
-    old: Pages<'a>,
-    /// The state up to which changes are undone, unless that is the current one.
-    until: Option<Pages<'a>>,
-    /// True if only deleted keys come back.
-    only_deleted: bool,
-    /// The versions that take the place of those in `old`.
-    last_versions: Option<LastVersions>,
-}
+/// Time between two looks at a deletion that was stopped, and the number of looks without a new deletion after which it has ended.
+const FOLLOW_UP_INTERVAL: Duration = Duration::from_secs(1);
+const QUIET_FOLLOW_UPS: usize = 5;
 
 /// Runs `rollback`. If it fails or is interrupted while it writes, tells the user how to finish it.
 pub(super) async fn rollback(invocation: Invocation) -> Outcome {
@@ -52,43 +49,49 @@ pub(super) async fn rollback(invocation: Invocation) -> Outcome {
     header(&ctx, &keys.selection).await?;
     ctx.silence().await?;
     let mut report = Report::new(&ctx.flags);
-    let mut unfinished = None;
-    let outcome = until_signal(run(&ctx, keys, wanted, &mut report, &mut unfinished)).await;
-    if let Some(revision) = unfinished {
-        let other_target = match ctx.flags.is_given("to-time") {
-            true => format!(" with --to-revision {revision} instead of --to-time"),
-            false => String::new(),
-        };
+    let mut rerun_flags = None;
+    let replacing = Mutex::new(());
+    let mut interrupt = Interrupt::unless_ignored()?;
+    let interrupted = async {
+        interrupt.wait().await;
+        replacing.lock().await
+    };
+    let writer = Writer::new(&ctx, &mut report, &replacing);
+    let outcome = tokio::select! {
+        outcome = run(&ctx, keys, wanted, writer, &mut rerun_flags) => outcome,
+        _ = interrupted => Err(Failure::error("interrupted")),
+    };
+    if let Some(flags) = rerun_flags.filter(|_| !is_refused_by_shadow(&outcome)) {
         print_error(&format!(
-            "The rollback is incomplete. To finish it, rerun the command{other_target}"
+            "The rollback is incomplete. To finish it, rerun the command{flags}"
         ));
     }
     report.finish(outcome)
 }
 
 /// Compares the wanted state with the current one, asks for confirmation, writes the changes, and prints the command
-/// that undoes them. While it writes, `unfinished` holds the revision of the old state, so that the caller can say how
-/// to resume.
+/// that undoes them. While it writes, `rerun_flags` says with which flags the command can be resumed.
 async fn run(
     ctx: &Connected,
     keys: Keys,
     wanted: Wanted,
-    report: &mut Report,
-    unfinished: &mut Option<i64>,
+    mut writer: Writer<'_>,
+    rerun_flags: &mut Option<String>,
 ) -> Outcome {
+    let report = &mut *writer.report;
     let mut selection = keys.selection;
-    let needs_last_versions =
-        ctx.flags.bool("only-deleted") && matches!(wanted, Wanted::Moment(..));
+    let is_searched = matches!(wanted, Wanted::BeforeDeletion(..));
     let mut earlier = Earlier::open(ctx, &selection, wanted, report).await?;
-    let mut now = Pages::new(ctx, Origin::Current, &selection, 0);
     if let Some(pattern) = keys.pattern
         && earlier.old.peek().await?.is_none()
-        && now.peek().await?.is_none()
+        && Pages::new(ctx, Origin::Current, &selection, 0)
+            .peek()
+            .await?
+            .is_none()
     {
         selection = pattern;
         header(ctx, &selection).await?;
         earlier = earlier.select(&selection);
-        now = now.select(&selection);
     }
     if !ctx.flags.bool("dry-run") {
         let destination = Destination::find(ctx).await;
@@ -96,17 +99,19 @@ async fn run(
             return Err(refusal_of_shadow(ctx, &selection, &earlier, &destination));
         }
     }
-    if needs_last_versions {
-        earlier.read_last_versions(ctx, &selection).await?;
-    }
+    let warnings = earlier.read_deletions(ctx, &selection).await?;
     let revision = earlier.old.revision();
     let place = earlier.old.origin().description();
     let heading = format!("Rollback to revision {revision}, from {place}:");
     report.text.line(&heading);
+    let mut now = Pages::new(ctx, Origin::Current, &selection, 0);
     let changes = Changes::between(ctx, &mut earlier, &mut now, report).await?;
     report.revision = Some(revision);
     report.source = Some(earlier.old.origin().name());
     report.show_counts(changes.counts);
+    for warning in warnings.iter().chain(&changes.warnings) {
+        report.warn(warning.clone());
+    }
     if !changes.has_keys {
         return report_no_match(&selection, revision);
     }
@@ -116,104 +121,103 @@ async fn run(
     confirm(&ctx.flags, "Write these changes?").await?;
     // The undo command is printed before the writes, so that the user has it after an interruption too. If later writes
     // are kept, it is printed afterwards, because it needs the revision at which the writes end.
-    let undo = undo_command(ctx, &selection, header(ctx, &selection).await?.revision);
-    let keeps_later_writes = earlier.until.is_some() || earlier.only_deleted;
+    let before = header(ctx, &selection).await?.revision;
+    let undo = undo_command(ctx, &selection, before);
+    let keeps_later_writes = earlier.until_revision.is_some() || earlier.only_deleted;
     if !keeps_later_writes {
         report.show_undo(undo.clone());
     }
-    *unfinished = Some(revision);
-    let unwritten = write::write_all(ctx, changes, report).await?;
-    *unfinished = None;
-    let total = format!("Keys rolled back: {}", report.written);
-    report.text.line(&total);
-    if keeps_later_writes {
-        let end = header(ctx, &selection).await?.revision;
-        report.show_undo(format!("{undo} --until-revision {end}"));
+    let must_follow_up = changes.stops_deletion && earlier.can_follow_up();
+    *rerun_flags = Some(if is_searched && must_follow_up {
+        format!(" with --only-deleted --to-revision {revision}")
+    } else if ctx.flags.is_given("to-time") {
+        format!(" with --to-revision {revision} instead of --to-time")
+    } else {
+        String::new()
+    });
+    let mut left = write::write_all(&mut writer, changes).await?;
+    if must_follow_up && !left.has_refused() {
+        left = follow_up(ctx, &selection, earlier, &mut writer).await?;
     }
-    unwritten.into_outcome()
+    *rerun_flags = None;
+    let total = format!("Keys rolled back: {}", writer.report.written);
+    writer.report.text.line(&total);
+    if keeps_later_writes {
+        show_reversal(ctx, &selection, &undo, before, writer).await?;
+    }
+    left.into_outcome(keeps_later_writes)
 }
 
-impl<'a> Earlier<'a> {
-    /// Finds the selected keys in the wanted state, and at `--until-revision` or at the end of the deletion.
-    async fn open(
-        ctx: &'a Connected,
-        selection: &Selection,
-        wanted: Wanted,
-        report: &Report,
-    ) -> Outcome<Self> {
-        let only_deleted =
-            ctx.flags.bool("only-deleted") || matches!(wanted, Wanted::BeforeDeletion(..));
-        let (target, until, location) = match wanted {
-            Wanted::Snapshot(path, revision) => {
-                let (revision, reader) = snapshot_file::open(report.text, path, revision).await?;
-                let old = Pages::new(ctx, Origin::Snapshot(reader), selection, revision);
-                return Ok(Self {
-                    old,
-                    until: None,
-                    only_deleted,
-                    last_versions: None,
-                });
-            }
-            Wanted::Moment(target, location) => {
-                let until = ctx.flags.int("until-revision");
-                (
-                    target,
-                    ctx.flags.is_given("until-revision").then_some(until),
-                    location,
-                )
-            }
-            Wanted::BeforeDeletion(registry, container, location) => {
-                let deletion =
-                    LastDeletion::find(ctx, &registry, &container, location.as_deref()).await?;
-                report.text.line(&deletion.describe(&container));
-                (
-                    Target::Revision(deletion.begun - 1),
-                    deletion.ended,
-                    location,
-                )
-            }
-        };
-        let old = old_state::find(ctx, selection, target, location.clone()).await?;
-        let until = match until {
-            Some(revision) if revision < old.revision() => {
-                return Err(Failure::bad_args(
-                    "--until-revision is earlier than the rollback target",
-                ));
-            }
-            Some(revision) => {
-                Some(old_state::find(ctx, selection, Target::Revision(revision), location).await?)
-            }
-            None => None,
-        };
-        Ok(Self {
-            old,
-            until,
-            only_deleted,
-            last_versions: None,
-        })
-    }
-
-    async fn read_last_versions(&mut self, ctx: &Connected, selection: &Selection) -> Outcome {
-        let location = Location::of(&ctx.flags)?;
-        let until = self.until.as_ref().map(Pages::revision);
-        let read = LastVersions::read(
-            ctx,
-            selection,
-            self.old.revision(),
-            until,
-            location.as_ref(),
-        );
-        self.last_versions = Some(read.await?);
-        Ok(())
-    }
-
-    fn select(self, selection: &Selection) -> Self {
-        Self {
-            old: self.old.select(selection),
-            until: self.until.map(|until| until.select(selection)),
-            ..self
+/// Brings back what Kubernetes deletes after a deletion was stopped, because its controller finishes the pass that it has begun.
+async fn follow_up<'a>(
+    ctx: &'a Connected,
+    selection: &Selection,
+    mut earlier: Earlier<'a>,
+    writer: &mut Writer<'_>,
+) -> Outcome<Left> {
+    let mut left = Left::default();
+    let mut quiet_looks = 0;
+    while quiet_looks < QUIET_FOLLOW_UPS && !left.has_refused() {
+        show_progress("waiting until Kubernetes has stopped deleting");
+        tokio::time::sleep(FOLLOW_UP_INTERVAL).await;
+        earlier = earlier.follow_up(selection);
+        let warnings = earlier.read_deletions(ctx, selection).await?;
+        let mut now = Pages::new(ctx, Origin::Current, selection, 0);
+        let changes = Changes::between(ctx, &mut earlier, &mut now, writer.report).await?;
+        for warning in warnings.iter().chain(&changes.warnings) {
+            writer.report.warn(warning.clone());
         }
+        let written_before = writer.report.written;
+        left = write::write_all(writer, changes).await?;
+        quiet_looks = match writer.report.written > written_before {
+            true => 0,
+            false => quiet_looks + 1,
+        };
     }
+    Ok(left)
+}
+
+/// Prints the command `undo`, limited to the revisions since `before`. Warns if it would also undo writes of other clients.
+async fn show_reversal(
+    ctx: &Connected,
+    selection: &Selection,
+    undo: &str,
+    before: i64,
+    writer: Writer<'_>,
+) -> Outcome {
+    let end = header(ctx, selection).await?.revision;
+    writer
+        .report
+        .show_undo(format!("{undo} --until-revision {end}"));
+    let own = BTreeSet::from_iter(writer.revisions);
+    let is_foreign =
+        |revision: i64| revision > before && revision <= end && !own.contains(&revision);
+    if !(before..=end).any(is_foreign) {
+        return Ok(());
+    }
+    let mut keys = Pages::new(ctx, Origin::Current, selection, end).keys_only();
+    let mut count = 0;
+    while let Some(key) = keys.peek().await? {
+        count += u64::from(
+            keys.take(&key)
+                .is_some_and(|kv| is_foreign(kv.mod_revision)),
+        );
+    }
+    if count > 0 {
+        writer.report.warn(format!(
+            "that command also undoes the writes of other clients to {count} keys; preview it with --dry-run"
+        ));
+    }
+    Ok(())
+}
+
+/// Returns true if the member has refused the writes as a shadow. Only root finds that out before.
+fn is_refused_by_shadow(outcome: &Outcome) -> bool {
+    let message = outcome
+        .as_ref()
+        .err()
+        .and_then(|failure| failure.message.as_ref());
+    message.is_some_and(|message| message.contains("is a shadow and is read-only"))
 }
 
 /// Returns the error for a rollback at a shadow, with the same command for its source. The two have the same revisions.
@@ -228,12 +232,12 @@ fn refusal_of_shadow(
         let path = quote_word(&ctx.flags.string("from-snapshot"));
         words.push(format!("--from-snapshot {path}"));
     }
-    if ctx.flags.bool("only-deleted") || (earlier.only_deleted && earlier.until.is_none()) {
+    if earlier.only_deleted {
         words.push("--only-deleted".to_owned());
     }
     words.push(format!("--to-revision {}", earlier.old.revision()));
-    if let Some(until) = &earlier.until {
-        words.push(format!("--until-revision {}", until.revision()));
+    if let Some(until) = earlier.until_revision {
+        words.push(format!("--until-revision {until}"));
     }
     Failure::error(format!(
         "this member is a shadow, so nothing was changed. Run this on its source, with your credentials for that:\n{}{}",

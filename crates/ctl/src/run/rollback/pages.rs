@@ -89,6 +89,12 @@ impl<'a> Pages<'a> {
         Self::new(self.ctx, self.origin, selection, revision)
     }
 
+    /// Leaves out the values.
+    pub(super) fn keys_only(mut self) -> Self {
+        self.request.keys_only = true;
+        self
+    }
+
     pub(super) fn origin(&self) -> &Origin {
         &self.origin
     }
@@ -209,6 +215,15 @@ pub(super) async fn range(
     ctx.client
         .call("KV/Range", request, ctx.deadline(), RetryPolicy::Repeatable)
         .await
+}
+
+/// Returns the current version of a key.
+pub(super) async fn current(ctx: &Connected, key: &Bytes) -> Outcome<Option<KeyValue>> {
+    let request = RangeRequest {
+        key: key.clone(),
+        ..RangeRequest::default()
+    };
+    Ok(range(ctx, &request).await.map_err(to_failure)?.kvs.pop())
 }
 
 /// Serves a range request from the store of a replay or a snapshot file.

@@ -31,7 +31,7 @@ pub(super) struct Report {
     left: Vec<Left>,
     /// Warnings about the things that keys alone do not bring back.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(super) warnings: Vec<String>,
+    warnings: Vec<String>,
     /// Number of keys whose writes are acknowledged.
     pub(super) written: u64,
     undo: Option<String>,
@@ -91,7 +91,11 @@ impl Report {
         self.text.key_line("keep", key, ": it was changed later");
     }
 
+    /// Shows a warning, unless it has been shown.
     pub(super) fn warn(&mut self, warning: String) {
+        if self.warnings.contains(&warning) {
+            return;
+        }
         self.text.line(&format!("Warning: {warning}"));
         self.warnings.push(warning);
     }
@@ -117,9 +121,6 @@ impl Report {
             if count > 0 {
                 self.text.line(&format!("{count} skipped, because {why}"));
             }
-        }
-        for warning in &self.warnings {
-            self.text.line(&format!("Warning: {warning}"));
         }
         self.counts = Some(counts);
     }

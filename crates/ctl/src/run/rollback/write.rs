@@ -9,13 +9,15 @@ use quorate_kubernetes::{Step, order};
 use quorate_proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{
-    Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse,
+    Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest, TxnResponse,
 };
+use tokio::sync::Mutex;
 
 use super::change_file::Change;
 use super::changes::Changes;
 use super::collected;
-use super::pages::range;
+use super::earlier::contents;
+use super::pages;
 use super::report::Report;
 use crate::failure::{Failure, Outcome};
 use crate::run::invocation::{Connected, to_failure};
@@ -36,8 +38,12 @@ pub(super) struct Left {
 }
 
 impl Left {
+    pub(super) fn has_refused(&self) -> bool {
+        self.refused > 0
+    }
+
     /// Fails if any key was refused or was changed by another client, with advice for each case.
-    pub(super) fn into_outcome(self) -> Outcome {
+    pub(super) fn into_outcome(self, keeps_later_writes: bool) -> Outcome {
         let changed = self.changed_meanwhile;
         if self.refused > 0 {
             return Err(Failure::error(format!(
@@ -46,8 +52,12 @@ impl Left {
             )));
         }
         if changed > 0 {
+            let advice = match keeps_later_writes {
+                true => "to compare them again",
+                false => "to overwrite those changes too",
+            };
             return Err(Failure::error(format!(
-                "keys skipped because another client changed them: {changed}; rerun the command to overwrite those changes too"
+                "keys skipped because another client changed them: {changed}; rerun the command {advice}"
             )));
         }
         Ok(())
@@ -55,29 +65,29 @@ impl Left {
 }
 
 /// Collects changes, and writes them in batches.
-struct Writer<'a> {
+pub(super) struct Writer<'a> {
     ctx: &'a Connected,
-    report: &'a mut Report,
+    pub(super) report: &'a mut Report,
+    /// Held from the deletion of replaced keys until they are created again. A signal waits for it.
+    replacing: &'a Mutex<()>,
     batch: Vec<Change>,
     batch_bytes: usize,
     left: Left,
     total: u64,
+    /// The revisions of its transactions.
+    pub(super) revisions: Vec<i64>,
 }
 
-/// Writes all changes. Keys that cannot be written are listed in `report`, and counted in the result.
-pub(super) async fn write_all(
-    ctx: &Connected,
-    mut changes: Changes,
-    report: &mut Report,
-) -> Outcome<Left> {
-    let mut writer = Writer {
-        ctx,
-        report,
-        batch: Vec::new(),
-        batch_bytes: 0,
-        left: Left::default(),
-        total: changes.counts.total(),
-    };
+/// The result of a transaction.
+enum Sent {
+    /// Its keys are written, in this revision.
+    Written(i64),
+    Refused(Refusal),
+}
+
+/// Writes all changes. Keys that cannot be written are listed in the report, and counted in the result.
+pub(super) async fn write_all(writer: &mut Writer<'_>, mut changes: Changes) -> Outcome<Left> {
+    writer.total = writer.report.written + changes.counts.total();
     for step in order(&changes.objects) {
         match step {
             Step::Objects(objects) => {
@@ -101,31 +111,15 @@ pub(super) async fn write_all(
     }
     writer.flush().await?;
     show_progress("");
-    let left = writer.left;
+    let left = std::mem::take(&mut writer.left);
     // A key that was left belongs to somebody else.
     if left.changed_meanwhile + left.refused == 0 {
         let objects = changes.objects.iter().zip(changes.positions);
         let endangered = objects.filter(|(object, _)| object.may_be_collected());
         let positions = Vec::from_iter(endangered.map(|(_, position)| position));
-        collected::write_again(ctx, &mut changes.object_file, &positions, report).await?;
+        collected::write_again(writer.ctx, writer, &mut changes.object_file, &positions).await?;
     }
     Ok(left)
-}
-
-/// Writes one change, unless its key is changed meanwhile.
-pub(super) async fn write_one(ctx: &Connected, mut change: Change) -> Outcome {
-    let mut steps = Vec::new();
-    if change.is_replacement {
-        steps.push(deletion_before(&change));
-        change.seen_revision = 0;
-    }
-    steps.push(change);
-    for step in steps.chunks(1) {
-        if send_txn(ctx, &txn_of(step), step).await?.is_some() {
-            break;
-        }
-    }
-    Ok(())
 }
 
 /// Returns the deletion of the key that a change replaces.
@@ -145,7 +139,42 @@ fn txn_of(changes: &[Change]) -> TxnRequest {
     }
 }
 
-impl Writer<'_> {
+impl<'a> Writer<'a> {
+    pub(super) fn new(
+        ctx: &'a Connected,
+        report: &'a mut Report,
+        replacing: &'a Mutex<()>,
+    ) -> Self {
+        Self {
+            ctx,
+            report,
+            replacing,
+            batch: Vec::new(),
+            batch_bytes: 0,
+            left: Left::default(),
+            total: 0,
+            revisions: Vec::new(),
+        }
+    }
+
+    /// Writes a key once more, unless it is changed meanwhile. It is neither counted nor listed.
+    pub(super) async fn rewrite(&mut self, mut change: Change) -> Outcome {
+        let _replacing = self.replacing.lock().await;
+        let mut steps = Vec::new();
+        if change.is_replacement {
+            steps.push(deletion_before(&change));
+            change.seen_revision = 0;
+        }
+        steps.push(change);
+        for step in steps.chunks(1) {
+            match send_txn(self.ctx, &txn_of(step), step).await? {
+                Sent::Written(revision) => self.revisions.push(revision),
+                Sent::Refused(_) => break,
+            }
+        }
+        Ok(())
+    }
+
     /// Adds changes, and begins a new batch for them unless they fit into this one.
     async fn add_together(&mut self, changes: Vec<Change>) -> Outcome {
         let bytes: usize = changes.iter().map(Change::encoded_len).sum();
@@ -175,6 +204,10 @@ impl Writer<'_> {
         self.batch_bytes = 0;
         let replacements = batch.iter().filter(|change| change.is_replacement);
         let deletions = Vec::from_iter(replacements.map(deletion_before));
+        let _replacing = match deletions.is_empty() {
+            true => None,
+            false => Some(self.replacing.lock().await),
+        };
         let undeleted = self.write(&deletions, false).await?;
         batch.retain(|change| !undeleted.contains(&change.key));
         for change in batch.iter_mut().filter(|change| change.is_replacement) {
@@ -201,9 +234,13 @@ impl Writer<'_> {
         let mut parts = Vec::from_iter([changes].into_iter().filter(|all| !all.is_empty()));
         while let Some(part) = parts.pop() {
             let request = txn_of(part);
-            let Some(refusal) = send_txn(self.ctx, &request, part).await? else {
-                self.report.written += if is_final { part.len() as u64 } else { 0 };
-                continue;
+            let refusal = match send_txn(self.ctx, &request, part).await? {
+                Sent::Written(revision) => {
+                    self.revisions.push(revision);
+                    self.report.written += if is_final { part.len() as u64 } else { 0 };
+                    continue;
+                }
+                Sent::Refused(refusal) => refusal,
             };
             let [change] = part else {
                 let (first, second) = part.split_at(part.len() / 2);
@@ -228,13 +265,8 @@ impl Writer<'_> {
     }
 }
 
-/// Sends the transaction that writes `changes`. Returns the reason if it is refused because of its keys, and `None` if
-/// they are written.
-async fn send_txn(
-    ctx: &Connected,
-    request: &TxnRequest,
-    changes: &[Change],
-) -> Outcome<Option<Refusal>> {
+/// Sends the transaction that writes `changes`. An error that any other keys would get too is a failure.
+async fn send_txn(ctx: &Connected, request: &TxnRequest, changes: &[Change]) -> Outcome<Sent> {
     // The transaction is safe to retry, because its comparisons fail once it has been applied.
     let call = ctx
         .client
@@ -243,31 +275,22 @@ async fn send_txn(
         Ok(response) => response,
         Err(error) => {
             return Refusal::of(&error)
-                .map(Some)
+                .map(Sent::Refused)
                 .ok_or_else(|| to_failure(error));
         }
     };
     if response.succeeded {
-        return Ok(None);
+        return Ok(Sent::Written(response.header.unwrap_or_default().revision));
     }
     // The comparison also fails if an earlier attempt has written the key. That is checked only for a single key,
     // because the caller splits a larger batch and sends its parts again.
-    if let [change] = changes
-        && is_done(ctx, change).await?
-    {
-        return Ok(None);
+    if let [change] = changes {
+        let now = pages::current(ctx, &change.key).await?;
+        if contents(now.as_ref()) == contents(change.old.as_ref()) {
+            return Ok(Sent::Written(now.map_or(0, |kv| kv.mod_revision)));
+        }
     }
-    Ok(Some(Refusal::ChangedMeanwhile))
-}
-
-/// Returns true if a key is as it should be, for example after a call whose response was lost.
-async fn is_done(ctx: &Connected, change: &Change) -> Outcome<bool> {
-    let request = RangeRequest {
-        key: change.key.clone(),
-        ..RangeRequest::default()
-    };
-    let now = range(ctx, &request).await.map_err(to_failure)?.kvs.pop();
-    Ok(now.map(|kv| (kv.value, kv.lease)) == change.old.clone().map(|kv| (kv.value, kv.lease)))
+    Ok(Sent::Refused(Refusal::ChangedMeanwhile))
 }
 
 /// Returns the comparison that holds if the key has not been modified since the difference was computed.

@@ -221,7 +221,7 @@ impl ShownPut {
         } else {
             "changed"
         };
-        let when = about(self.unix_ms);
+        let when = moment::about(self.unix_ms);
         format!("revision {}{when}: {verb} {}\n", self.revision, self.key)
     }
 }
@@ -246,7 +246,7 @@ impl ShownDeletion {
     }
 
     fn paragraph(&self) -> String {
-        let when = about(self.unix_ms);
+        let when = moment::about(self.unix_ms);
         let mut text = format!("{}{when}: {}\n", self.revisions, self.text);
         text.extend(self.author.as_ref().map(author_line));
         if self.keys > 1 {
@@ -254,8 +254,4 @@ impl ShownDeletion {
         }
         text + &format!("to undo it: {}\n", self.undo)
     }
-}
-
-fn about(unix_ms: Option<u64>) -> String {
-    unix_ms.map_or_else(String::new, |ms| format!(", about {}", moment::format(ms)))
 }

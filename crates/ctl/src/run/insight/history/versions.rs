@@ -188,9 +188,7 @@ impl Visitor for Collector {
 
 /// Formats one version: a heading, its author, and its diff or else its whole value.
 fn version_text(shown: &Shown) -> String {
-    let when = shown
-        .unix_ms
-        .map_or_else(String::new, |ms| format!(", about {}", moment::format(ms)));
+    let when = moment::about(shown.unix_ms);
     let mut text = match shown.change {
         ValueChange::Created => format!("revision {}{when}: created", shown.revision),
         ValueChange::Changed => format!(

@@ -97,6 +97,7 @@ mod put_guard;
 mod queue_range;
 mod range;
 mod range_cursor;
+mod range_filters;
 mod range_stream;
 mod response_limit;
 mod txn;
@@ -142,6 +143,8 @@ pub use put_guard::deleted_key_put;
 pub use quorate_backend::Revision;
 pub use range::RangeResult;
 pub use range_cursor::RangeCursor;
+#[doc(hidden)]
+pub use range_filters::RangeFilters;
 pub use range_stream::{RangeChunk, RangeStream, RangeStreamOptions, RangeSummary};
 pub use reader::Reader;
 pub use renamed::*;

@@ -9,8 +9,9 @@ use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 
 use crate::KeyRange;
+use crate::RangeFilters;
 use crate::index::{KeyParts, OldestKey};
-use crate::range::{has_revision_filters, order, target};
+use crate::range::{order, target};
 use crate::record::KeyVersion;
 use crate::view::{ReadError, View};
 
@@ -42,15 +43,11 @@ pub(crate) fn read_queue_end(
     if count <= short_queue_keys_max {
         return Ok(None);
     }
-    let filters_only_by_max_create = request.min_create_revision == 0
-        && request.min_mod_revision == 0
-        && request.max_mod_revision == 0;
-    let queue_end = match order(request) {
-        Some(SortOrder::Ascend) if !has_revision_filters(request) => {
-            oldest(view, request, range, at)?
-        }
-        Some(SortOrder::Descend) if filters_only_by_max_create => {
-            let created_max = match request.max_create_revision {
+    let filters = RangeFilters::of(request);
+    let queue_end = match (order(request), filters.only_max_create_revision()) {
+        (Some(SortOrder::Ascend), _) if filters.is_empty() => oldest(view, request, range, at)?,
+        (Some(SortOrder::Descend), Some(max_create_revision)) => {
+            let created_max = match max_create_revision {
                 0 => at,
                 revision => revision.min(at),
             };

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 
+use crate::RangeFilters;
 use crate::queue_range::read_queue_end;
 use crate::record::{KeyParts, KeyVersion, Record, encode_without_value, join_key};
 use crate::value_order::sort_by_value;
@@ -185,14 +186,6 @@ pub(crate) fn is_default_order(request: &RangeRequest) -> bool {
     }
 }
 
-/// Returns true if the request filters keys by their revisions.
-pub(crate) fn has_revision_filters(request: &RangeRequest) -> bool {
-    request.min_mod_revision != 0
-        || request.max_mod_revision != 0
-        || request.min_create_revision != 0
-        || request.max_create_revision != 0
-}
-
 /// Returns the request's sort order, or `None` if its number is unknown.
 pub(crate) fn order(request: &RangeRequest) -> Option<SortOrder> {
     SortOrder::try_from(request.sort_order).ok()
@@ -216,7 +209,7 @@ fn fetch(
     if let Some(key) = range.as_single() {
         if let Some(version) = view.get(key, at)? {
             fetched.count = 1;
-            if passes_filters(request, &version) {
+            if RangeFilters::of(request).pass(&version) {
                 fetched.push((key, &[]), version);
             }
         }
@@ -230,7 +223,7 @@ fn fetch(
     let visitor = |key: KeyParts<'_>, version| {
         let mut fetched = fetched.borrow_mut();
         fetched.count += 1;
-        if passes_filters(request, &version) {
+        if RangeFilters::of(request).pass(&version) {
             fetched.push(key, version);
         }
         if fetched.count == limit {
@@ -264,22 +257,10 @@ fn fetch(
 ///
 /// Source: etcd v3.7.1 `server/etcdserver/txn/range.go` `rangeLimit`.
 pub(crate) fn fetch_limit(request: &RangeRequest) -> usize {
-    if request.limit <= 0 || !is_default_order(request) || has_revision_filters(request) {
+    if request.limit <= 0 || !is_default_order(request) || !RangeFilters::of(request).is_empty() {
         return usize::MAX;
     }
     usize::try_from(request.limit).map_or(usize::MAX, |limit| limit.saturating_add(1))
-}
-
-/// Returns true if a key's mod and create revisions are within the request's bounds. A bound of 0 means none.
-pub(crate) fn passes_filters(request: &RangeRequest, version: &KeyVersion) -> bool {
-    let modified = version.revision.main;
-    let created = version.create_revision;
-    let above = |max: i64, revision: i64| max != 0 && revision > max;
-    let below = |min: i64, revision: i64| min != 0 && revision < min;
-    !(above(request.max_mod_revision, modified)
-        || below(request.min_mod_revision, modified)
-        || above(request.max_create_revision, created)
-        || below(request.min_create_revision, created))
 }
 
 /// Sorts and truncates the keys with data from the index, and reads only the records that remain. Returns the

@@ -7,11 +7,10 @@ use bytes::Bytes;
 use quorate_backend::Revision;
 use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 
+use crate::RangeFilters;
 use crate::index::KeyParts;
 use crate::pinned_read::{PinnedRange, PinnedRead};
-use crate::range::{
-    fetch_limit, has_revision_filters, limit, order, passes_filters, target, to_i64, without_value,
-};
+use crate::range::{fetch_limit, limit, order, target, to_i64, without_value};
 use crate::record::{KeyVersion, Record, encode_without_value, join_key};
 use crate::value_order::sort_by_value;
 use crate::view::{ReadError, View};
@@ -132,7 +131,7 @@ impl RangeCursor {
         let range = self.read.range(self.index);
         let request = &range.request;
         let has_values = !(request.keys_only || request.count_only);
-        if !has_values || has_revision_filters(request) || sort_target(range).is_some() {
+        if !has_values || !RangeFilters::of(request).is_empty() || sort_target(range).is_some() {
             return Ok(false);
         }
         let mut keys_left = limit(request);
@@ -337,7 +336,7 @@ fn in_key_order(
         .saturating_mul(CHUNKS_PER_BATCH);
     let mut bytes_left = view.options.cursor_batch_bytes();
     let visitor = |key: KeyParts<'_>, version| {
-        if passes_filters(&range.request, &version) {
+        if RangeFilters::of(&range.request).pass(&version) {
             batch.push(entry(range, key, &version));
             let (prefix, suffix) = key;
             bytes_left = bytes_left.saturating_sub(prefix.len() + suffix.len());
@@ -457,7 +456,7 @@ fn visit_ranked(
             Some(SortTarget::Mod) => version.revision.main,
             Some(SortTarget::Key | SortTarget::Value) | None => to_i64(number),
         };
-        if passes_filters(&range.request, &version) {
+        if RangeFilters::of(&range.request).pass(&version) {
             // The complement reverses the order and cannot overflow.
             let value = if is_descending { !value } else { value };
             visit((value, number), key, &version);

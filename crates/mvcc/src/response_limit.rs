@@ -5,7 +5,8 @@ use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{Compare, RangeRequest, TxnRequest};
 
 use crate::Error;
-use crate::range::{CountMode, has_revision_filters, is_default_order, read_range};
+use crate::RangeFilters;
+use crate::range::{CountMode, is_default_order, read_range};
 use crate::txn::TxnPath;
 use crate::view::{Budget, ReadError, ReadLimit, View};
 
@@ -110,7 +111,7 @@ fn records_of_range(request: &RangeRequest) -> Option<usize> {
     let stops_at_limit = request.limit > 0
         && request.revision == 0
         && is_default_order(request)
-        && !has_revision_filters(request);
+        && RangeFilters::of(request).is_empty();
     stops_at_limit.then(|| usize::try_from(request.limit).unwrap_or(usize::MAX))
 }
 

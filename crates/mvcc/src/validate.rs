@@ -13,9 +13,10 @@ use quorate_proto::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
 
+use crate::RangeFilters;
 use crate::interval_set::IntervalSet;
 use crate::put_guard::deleted_key_put;
-use crate::range::{has_revision_filters, is_default_order};
+use crate::range::is_default_order;
 use crate::{Error, KeyRange};
 
 /// Limits for requests.
@@ -56,7 +57,7 @@ pub fn range_stream(request: &RangeRequest) -> Result<(), Error> {
     if !is_default_order(request) {
         return Err(Error::StreamSortOrder);
     }
-    if has_revision_filters(request) {
+    if !RangeFilters::of(request).is_empty() {
         return Err(Error::StreamRevisionFilter);
     }
     Ok(())

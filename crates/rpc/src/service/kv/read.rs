@@ -95,13 +95,7 @@ impl ReadRequest for pb::RangeRequest {
         result: Result<(Message, usize), Status>,
     ) -> Result<Message, Status> {
         if let Ok((_, returned_count)) = &result {
-            let filters = [
-                self.min_mod_revision,
-                self.max_mod_revision,
-                self.min_create_revision,
-                self.max_create_revision,
-            ];
-            let has_filter = filters.iter().any(|revision| *revision != 0);
+            let has_filter = !quorate_mvcc::RangeFilters::of(self).is_empty();
             let sorts_by_key = self.sort_target == i32::from(pb::range_request::SortTarget::Key);
             // To filter a range, or to sort it by another field, the read must examine all of its keys.
             let scanned = if !self.range_end.is_empty() && (has_filter || !sorts_by_key) {

@@ -5,6 +5,7 @@ use quorate_auth::{AuthStore, Identity, Stage};
 use quorate_backend::Backend;
 use quorate_lease::Lessor;
 use quorate_mvcc::{ReadLimit, Store, WorkMeter};
+use quorate_proto::alarms::ALARM_TYPES;
 use quorate_proto::etcdserverpb::{self as pb, AlarmType};
 
 use crate::alarms::Alarms;
@@ -60,11 +61,15 @@ impl Stores {
                 | Request::LeaseGrant(_)
                 | Request::LeaseRevoke(_)
         );
-        if writes && self.alarms.is_active(AlarmType::Corrupt) {
-            return Err(Error::Corrupt);
-        }
-        if quota::cost(request) > 0 && self.alarms.is_active(AlarmType::Nospace) {
-            return Err(Error::NoSpace);
+        for alarm in ALARM_TYPES.into_iter().rev() {
+            if !self.alarms.is_active(alarm) {
+                continue;
+            }
+            match alarm {
+                AlarmType::Corrupt if writes => return Err(Error::Corrupt),
+                AlarmType::Nospace if quota::cost(request) > 0 => return Err(Error::NoSpace),
+                AlarmType::Corrupt | AlarmType::Nospace | AlarmType::None => {}
+            }
         }
         Ok(())
     }

@@ -1,5 +1,6 @@
 //! The errors and warnings of a status. The protocol carries them as text, and only this file interprets that.
-use quorate_proto::etcdserverpb::StatusResponse;
+use quorate_proto::alarms::ALARM_TYPES;
+use quorate_proto::etcdserverpb::{AlarmType, StatusResponse};
 
 /// Text between a warning about the backup and its cause.
 pub const BACKUP_CAUSE: &str = "; the archive reports: ";
@@ -47,14 +48,27 @@ impl StatusError {
             (LOST_FILES, Self::LostFiles),
             (BACKUP_CAUSE, Self::Backup),
             ("no leader", Self::NoLeader),
-            ("NOSPACE", Self::NoSpace),
-            ("CORRUPT", Self::Corrupt),
+        ];
+        let alarms = ALARM_TYPES.map(|alarm| (alarm.as_str_name(), Self::of_alarm(alarm)));
+        let others = [
             ("quota", Self::Quota),
             ("disk", Self::Disk),
             (BEHIND, Self::Behind),
         ];
-        let found = kinds.into_iter().find(|(part, _)| text.contains(part));
+        let found = kinds
+            .into_iter()
+            .chain(alarms)
+            .chain(others)
+            .find(|(part, _)| text.contains(part));
         found.map_or(Self::Other, |(_, kind)| kind)
+    }
+
+    fn of_alarm(alarm: AlarmType) -> Self {
+        match alarm {
+            AlarmType::Nospace => Self::NoSpace,
+            AlarmType::Corrupt => Self::Corrupt,
+            AlarmType::None => Self::Other,
+        }
     }
 
     /// Returns true if a status has an entry of this kind.

@@ -25,6 +25,8 @@
     reason = "generated code names prost by its full path"
 )]
 
+#[doc(hidden)]
+pub mod alarms;
 pub mod concurrency;
 mod decode;
 mod decoded_size;

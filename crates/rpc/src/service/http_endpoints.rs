@@ -5,6 +5,7 @@ use quorate_frontend::metrics::HealthCheck;
 use quorate_frontend::redirect::redirect;
 use quorate_frontend::{Code, HealthReport, HttpRequest, HttpResponse, Message, Report, Status};
 use quorate_insight::status_error::BEHIND;
+use quorate_proto::alarms::ALARM_TYPES;
 use quorate_proto::etcdserverpb as pb;
 
 use super::context::Context;
@@ -258,7 +259,7 @@ async fn unhealthy_reason(context: &Context, request: &HttpRequest) -> Option<St
             continue;
         }
         report_health(context, HealthReport::Alarm(text));
-        let is_known = matches!(&*name, "NOSPACE" | "CORRUPT");
+        let is_known = ALARM_TYPES.contains(&alarm.alarm());
         let shown = if is_known { &*name } else { "UNKNOWN" };
         return Some(format!("ALARM {shown}"));
     }
@@ -358,14 +359,11 @@ async fn run_check(context: &Context, check: HealthCheck) -> Result<(), String> 
         }
         HealthCheck::LinearizableRead => check_read(context, false).await,
         HealthCheck::DataCorruption => {
-            let corrupt = i32::from(pb::AlarmType::Corrupt);
-            let is_corrupt = context
-                .handles
-                .view
-                .alarms()
-                .iter()
-                .any(|a| a.alarm == corrupt);
-            if is_corrupt {
+            let shows_corruption = |alarm: &pb::AlarmMember| match alarm.alarm() {
+                pb::AlarmType::Corrupt => true,
+                pb::AlarmType::Nospace | pb::AlarmType::None => false,
+            };
+            if context.handles.view.alarms().iter().any(shows_corruption) {
                 Err("alarm activated: CORRUPT".to_owned())
             } else if is_worse_than_others(context) {
                 Err(DAMAGED_VALUE.to_owned())

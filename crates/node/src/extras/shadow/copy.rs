@@ -65,7 +65,10 @@ impl OwnMember {
         let alarms = self.handles.view.alarms();
         let disarm = alarms
             .iter()
-            .filter(|alarm| alarm.alarm() == pb::AlarmType::Nospace)
+            .filter(|alarm| match alarm.alarm() {
+                pb::AlarmType::Nospace => true,
+                pb::AlarmType::Corrupt | pb::AlarmType::None => false,
+            })
             .map(|alarm| {
                 let action = AlarmAction::Deactivate.into();
                 Request::Alarm(pb::AlarmRequest {

@@ -33,7 +33,7 @@ pub(super) struct Counts {
     pub(super) superseded: u64,
 }
 
-/// What happens to a key.
+/// The effect of a rollback on a key.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Action {
     Create,

@@ -30,7 +30,7 @@ pub(super) struct DeletedKeys<File = ChangeReader> {
     file: File,
 }
 
-/// What has happened to a key that was deleted.
+/// The past of a key that was deleted.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Deleted {
     /// Position of its last version in the file, if that is newer than the target.

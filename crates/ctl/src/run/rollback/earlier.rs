@@ -35,7 +35,7 @@ pub(super) struct Earlier<'a> {
     previous: Option<Bytes>,
 }
 
-/// What to do with a key.
+/// The decision about a key.
 pub(super) enum Verdict {
     /// There is nothing to undo.
     Unchanged,

@@ -417,7 +417,7 @@ impl Run<'_> {
     fn revoking_ms(&self, leader: u64) -> u64 {
         let limits = self.world.machine(leader).map(|m| &m.limits);
         limits.map_or(0, |limits| {
-            let at_once = limits.bounds.revokes as u64;
+            let at_once = limits.thresholds.revokes as u64;
             self.workload.living_leases().div_ceil(at_once.max(1)) * limits.tick_ms
         })
     }

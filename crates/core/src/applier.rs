@@ -70,7 +70,7 @@ pub struct Applier {
 
 impl Applier {
     /// Creates an applier that continues after the applied index of the stores. `lease_checkpoint` is the members'
-    /// [`Config::lease_checkpoint`](crate::Config::lease_checkpoint), which matters below cluster version 3.6.
+    /// [`Settings::lease_checkpoint`](crate::Settings::lease_checkpoint), which matters below cluster version 3.6.
     pub fn new(stores: Stores, lease_checkpoint: bool) -> Self {
         Self {
             // A request that exceeds a quota is applied anyway. Only the alarm, which is an entry, rejects requests.

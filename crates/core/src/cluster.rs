@@ -11,8 +11,8 @@ use quorate_proto::membershippb::ClusterMemberAttrSetRequest;
 use quorate_proto::raftpb::{ConfChange, ConfChangeType};
 use serde::{Deserialize, Serialize};
 
-use crate::actions::PeerChange;
 use crate::go_json::go_json;
+use crate::output::PeerChange;
 use crate::raft_conversion::conf_change_type;
 use crate::versions::{MIN_CLUSTER_VERSION, Version};
 

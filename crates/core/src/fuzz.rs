@@ -15,7 +15,7 @@ use quorate_proto::etcdserverpb::request_op;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_random::SplitMix64;
 
-use crate::image::ImageError;
+use crate::driver::image::ImageError;
 use crate::internal_raft_request::{self, Content};
 use crate::{BulkLoad, Request, RowDecoder, RowEncoder, RowSnapshotInfo};
 

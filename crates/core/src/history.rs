@@ -17,7 +17,7 @@
 //!
 //! A lineage is stored as a fingerprint of the state before the first leader, followed by all its branches. Each member derives it
 //! from its own Raft log, so the log remains etcd-compatible, and existing clusters need no migration. Comparing two lineages has four
-//! outcomes: contained, ahead, different or unknown. Members exchange excerpts at `/quorate/story` (`member/introductions.rs`).
+//! outcomes: contained, ahead, different or unknown. Members exchange excerpts at `/quorate/story` (`parts/guard/introductions.rs`).
 use std::collections::BTreeSet;
 
 use prost::Message as _;

@@ -1,27 +1,31 @@
-//! One cluster member as a deterministic state machine: submissions, log completions and ticks in, actions out.
+//! One cluster member as a deterministic state machine: submissions, log completions and ticks in, work out.
 //!
 //! **This crate is offered** for other programs: its documented items keep working in later releases.
 //!
 //! A [`Member`] owns raft and all replicated state ([`Stores`]). It has no threads, clocks or sockets, and leaves the
-//! writing of files to its driver. The driver reports events with `handle_*`, takes [`Actions`], executes them, and
-//! reports their completion. The same member runs on the server's threads and in the simulator.
+//! writing of files to its driver. The driver reports events with `handle_*`, takes the [`Output`], does its work, and
+//! reports the completion. The same member runs on the server's threads and in the simulator.
 //!
 //! ```text
-//! submissions --> admit --> raft --> Actions::persist --> (log) --> handle_synced --> raft: committed
+//! submissions --> admit --> raft --> Output::persist ---> (log) --> handle_synced --> raft: committed
 //!                                                                                       |
-//! Actions::replies <-- publish <-- one ApplyTxn per batch <-- apply in log order <------+
+//! Output::replies <--- publish <-- one ApplyTxn per batch <-- apply in log order <------+
 //! ```
 //!
 //! | guarantee | where |
 //! |---|---|
 //! | a request is answered only after its entry is durable and applied | [`Member::handle_synced`] needs a [`quorate_wal::Synced`], which only the log creates |
 //! | data, leases, auth, members, alarms, applied index and digest commit together | `ApplyBatch`, which needs no raft |
-//! | configuration changes keep etcd's bytes and are translated in one place | `apply_conf_change` |
+//! | configuration changes keep etcd's bytes and are translated in one place | `reconfigure` |
 //! | no message from another member can crash the process or break a guarantee | `message_validation` and `check_against_log`, before raft gets the message |
 //! | acknowledgements of entries, and votes, are sent only after the log has synced them; nothing else waits for the disk | `send`, `persist` |
 //! | an installed snapshot replaces all stores in one step | [`Member::handle_installed`] |
 //! | an entry commits as soon as a quorum has synced it, even if this member has not | raft; a leader sends entries before it writes them |
-//! | all randomness derives from [`Config::seed`] | `draw_election_timeout` |
+//! | all randomness derives from [`Settings::seed`] | `draw_election_timeout` |
+//!
+//! A member is made of parts, each of which owns the state of one job. `src/parts.rs` lists them, and `src/member` passes each input to
+//! them. The server starts and drives a member with the same calls as the example below. It also turns on hidden settings, such as the
+//! check that keeps a member from joining a cluster with another lineage.
 //!
 //! # Messages that wait for the disk
 //!
@@ -38,7 +42,7 @@
 //!
 //! # Example
 //!
-//! A cluster with one member on a simulated disk. This driver executes each action at once. [`Actions`] lists the other
+//! A cluster with one member on a simulated disk. This driver does all work at once. [`Output`] lists the other
 //! work that a driver gets with more members and more data.
 //!
 //! ```
@@ -46,26 +50,26 @@
 //!
 //! use quorate_core::quorate_proto::{ClusterId, MemberId, etcdserverpb::PutRequest, prost::Message as _, raftpb::ConfChange};
 //! use quorate_core::quorate_wal::{Batch, Entry, HardState, Identity, Wal};
-//! use quorate_core::{Alarms, ApplyResult, Cluster, ClusterMember, Config, RecoveredLog, Member, SubmitResult, Proposal, Request, Stores, Submission, Token};
+//! use quorate_core::{Alarms, ApplyResult, Cluster, ClusterMember, Settings, RecoveredLog, Member, SubmitResult, Proposal, Request, Stores, Submission, Token};
 //! use quorate_core::{quorate_auth as auth, quorate_backend::Backend, quorate_disk::SimDisk, quorate_lease as lease, quorate_mvcc as mvcc, slog};
 //!
-//! /// Executes the member's actions and returns the responses to its callers.
+//! /// Does the member's work, and returns the responses to its callers.
 //! fn drive(member: &mut Member, wal: &mut Wal) -> Result<Vec<(Token, SubmitResult)>, Box<dyn Error>> {
 //!     let mut replies = Vec::new();
 //!     loop {
-//!         let actions = member.take_actions();
-//!         replies.extend(actions.replies);
-//!         if let Some(why) = actions.fatal {
+//!         let output = member.take_output();
+//!         replies.extend(output.replies);
+//!         if let Some(why) = output.fatal {
 //!             return Err(why.into());
 //!         }
-//!         if let Some(job) = actions.flush {
+//!         if let Some(job) = output.flush {
 //!             job.run()?;
 //!             member.handle_flushed();
 //!         }
-//!         if actions.persist.is_empty() {
+//!         if output.persist.is_empty() {
 //!             return Ok(replies);
 //!         }
-//!         let synced = wal.append(&actions.persist)?;
+//!         let synced = wal.append(&output.persist)?;
 //!         member.handle_synced(&synced);
 //!     }
 //! }
@@ -96,9 +100,9 @@
 //!     cluster: Cluster::restore(&backend, 1)?,
 //!     backend,
 //! };
-//! let config = Config::new(MemberId(1), ClusterId(7), 1_798_761_600_000);
+//! let settings = Settings::new(MemberId(1), ClusterId(7), 1_798_761_600_000);
 //! let logger = slog::Logger::root(slog::Discard, slog::o!());
-//! let mut member = Member::new(config, log, stores, &logger, 0)?;
+//! let mut member = Member::start(settings, log, stores, &logger, 0)?;
 //!
 //! // The member elects itself within two election timeouts.
 //! for now_ms in (100..=2_000).step_by(100) {
@@ -127,7 +131,7 @@
 //!
 //! A member only reads its database. Apart from it, this crate has functions that work on files through a
 //! [`quorate_disk::Disk`]. They are here because the server, the command line and the simulator must use the same names and
-//! the same order of syncs. A member never calls them:
+//! the same order of syncs. A member never calls them, nor anything else in `src/driver`:
 //!
 //! | work | items |
 //! |---|---|
@@ -135,8 +139,6 @@
 //! | check a backup, and create a database or a data directory from it | [`check_image`], [`import_image`], [`restore_backup`] |
 //! | mark a history that was restarted on purpose | [`mark_new_history`], [`has_new_history`] |
 
-mod actions;
-mod admission;
 mod alarms;
 mod api;
 mod applied_times;
@@ -144,11 +146,9 @@ mod applier;
 mod auth_operation;
 mod auto_compaction;
 mod cluster;
-mod comparison;
 mod condition;
-mod config;
-mod corruption_check;
 mod digest;
+mod driver;
 mod error;
 mod feed;
 #[doc(hidden)]
@@ -158,13 +158,12 @@ mod handles;
 mod has_started;
 mod history;
 mod ids;
-mod image;
 mod internal_raft_request;
-mod lag_watchdog;
 mod member;
 mod memory_log;
 mod message_validation;
 mod metrics;
+mod output;
 mod parts;
 mod promotion_metrics;
 mod quota;
@@ -173,10 +172,9 @@ mod read_index;
 mod reconfig_check;
 mod redact;
 mod renamed;
-mod replacement;
 mod rng;
+mod settings;
 mod size_text;
-mod state_check;
 mod state_summary;
 mod status;
 mod stores;
@@ -194,15 +192,6 @@ pub use {
     quorate_snap, quorate_wal,
 };
 
-#[doc(hidden)]
-pub use actions::FailureKind;
-pub use actions::{
-    Actions, LogEvent, MemberChangeKind, PeerChange, SnapshotInstall, SnapshotSource,
-    SnapshotToSave,
-};
-pub use admission::{
-    Admission, AdmissionError, AdmissionLimits, Admitted, FairQueue, Flow, OPERATION_COST, Ticket,
-};
 pub use alarms::Alarms;
 pub use api::{
     ApplyResult, AuthResponse, DowngradeAction, MemberChange, Proposal, Request, Submission,
@@ -219,14 +208,36 @@ pub use applier::{LongWriteJob, LongWriteResult};
 pub use auto_compaction::AutoCompaction;
 pub use cluster::{ChangeError, Cluster, Member as ClusterMember, RestoreError};
 #[doc(hidden)]
-pub use comparison::{
-    ComparisonReport, ComparisonTask, MemberComparison, SummaryProgress, TaskResult,
+pub use condition::{Condition, IgnoredPeer, LeaderReport};
+pub use digest::{DIGEST_KEY, digest_of_row, digest_row, fold_digest, unknown_digest_until};
+pub use driver::admission::{
+    Admission, AdmissionError, AdmissionLimits, Admitted, FairQueue, Flow, OPERATION_COST, Ticket,
 };
 #[doc(hidden)]
-pub use condition::{Condition, IgnoredPeer, LeaderReport};
-pub use config::{Bounds, Config, request_timeout_ms};
-pub use corruption_check::{CorruptionMonitor, DIVERGED_MESSAGE, DigestComparison, Verdict};
-pub use digest::{DIGEST_KEY, digest_of_row, digest_row, fold_digest, unknown_digest_until};
+pub use driver::comparison::{
+    ComparisonReport, ComparisonTask, MemberComparison, SummaryProgress, TaskResult,
+};
+pub use driver::corruption_check::{
+    CorruptionMonitor, DIVERGED_MESSAGE, DigestComparison, Verdict,
+};
+pub use driver::image::{
+    BACKEND_FILE, BatchPipeline, BboltEncoder, BboltSizer, BulkLoad, ImageError, Import,
+    IncomingImage, InitialMember, RESTORING, ROWS_SUFFIX, RestoreConfig, Restored, RowDecoder,
+    RowEncoder, RowSnapshotInfo, Sequential, SnapshotInfo, backend_path, check_image,
+    has_new_history, image_file, import_image, import_image_through, install_image,
+    install_image_with, install_rows, is_received_file, mark_new_history, new_history_path,
+    rename_received, rename_received_for_removal, restore_backup, rows_file, unmark_new_history,
+};
+#[doc(hidden)]
+pub use driver::image::{
+    bump_revision, check_image_with, import_copy, restore_backup_streaming, restore_backup_through,
+};
+#[doc(hidden)]
+pub use driver::lag_watchdog::{LAG_CHECK_MS, LagWatchdog};
+#[doc(hidden)]
+pub use driver::replacement::{ReplacementStep, replacement_steps};
+#[doc(hidden)]
+pub use driver::state_check::DigestResponse;
 pub use error::Error;
 #[doc(hidden)]
 pub use feed::{FEEDS_MAX, FeedError, FeedId, FeedReply};
@@ -236,27 +247,18 @@ pub use has_started::HasStarted;
 #[doc(hidden)]
 pub use history::{Branch, Custody, Lineage, LineageSummary, Moment, Origin, OwnData, Relation};
 pub use ids::{cluster_id, member_id};
-pub use image::{
-    BACKEND_FILE, BatchPipeline, BboltEncoder, BboltSizer, BulkLoad, ImageError, Import,
-    IncomingImage, InitialMember, RESTORING, ROWS_SUFFIX, RestoreConfig, Restored, RowDecoder,
-    RowEncoder, RowSnapshotInfo, Sequential, SnapshotInfo, backend_path, check_image,
-    has_new_history, image_file, import_image, import_image_through, install_image,
-    install_image_with, install_rows, is_received_file, mark_new_history, new_history_path,
-    rename_received, rename_received_for_removal, restore_backup, rows_file, unmark_new_history,
-};
-#[doc(hidden)]
-pub use image::{
-    bump_revision, check_image_with, import_copy, restore_backup_streaming, restore_backup_through,
-};
-#[doc(hidden)]
-pub use lag_watchdog::{LAG_CHECK_MS, LagWatchdog};
 pub use member::Member;
-#[doc(hidden)]
-pub use member::{MemberOptions, Output};
+#[expect(deprecated, reason = "programs for earlier releases use them")]
+pub use member::{Actions, Bounds, Config};
 pub use message_validation::RejectReason;
 pub use metrics::{
     APPLY_BOUNDS, Counter, ExponentialHistogram, FIRST_APPLY_BOUND_NS, FIRST_REQUEST_BOUND_NS,
     MemberMetrics, OpCounts, REQUEST_BOUNDS, TTL_BOUNDS,
+};
+#[doc(hidden)]
+pub use output::FailureKind;
+pub use output::{
+    LogEvent, MemberChangeKind, Output, PeerChange, SnapshotInstall, SnapshotSource, SnapshotToSave,
 };
 pub use parts::context::Stopwatch;
 #[doc(hidden)]
@@ -273,11 +275,8 @@ pub use quota::{DEFAULT_QUOTA_BYTES, Quota, QuotaUsage, Space, cost, put_cost, t
 pub use raft_conversion::CONF_STATE_KEY;
 pub use redact::{delete_text, put_text, range_text, request_text, txn_text};
 pub use renamed::*;
-#[doc(hidden)]
-pub use replacement::{ReplacementStep, replacement_steps};
+pub use settings::{Settings, request_timeout_ms};
 pub use size_text::humanized;
-#[doc(hidden)]
-pub use state_check::DigestResponse;
 #[doc(hidden)]
 pub use state_summary::{StateCapture, StateSummary};
 #[doc(hidden)]

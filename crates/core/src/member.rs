@@ -1,9 +1,9 @@
 //! The member, which passes each input to its parts. The files in `member/` have the inputs, and `parts.rs` lists the parts.
 use std::sync::Arc;
 
-use crate::actions::FailureKind;
 use crate::feed::Subscriptions;
 use crate::handles::{CurrentStores, StoreHandles};
+use crate::output::FailureKind;
 use crate::parts::applying::Applying;
 use crate::parts::context::{Context, Stopwatch};
 use crate::parts::elections::Elections;
@@ -15,7 +15,7 @@ use crate::parts::proposals::Proposals;
 use crate::parts::quota_monitor::QuotaMonitor;
 use crate::parts::raft_node::RaftNode;
 use crate::parts::reads::Reads;
-use crate::parts::storage::{Storage, is_flush_far_behind};
+use crate::parts::storage::{self, Storage};
 use crate::parts::transfers::Transfers;
 use crate::quota::Quota;
 use crate::status::MemberStatus;
@@ -28,18 +28,18 @@ mod jobs;
 mod leadership;
 mod lineages;
 mod messages;
-mod options;
 mod output;
 mod peer_reports;
 mod ready;
+mod released;
 mod requests;
 mod snapshots;
 mod start;
 mod submissions;
 mod ticks;
 
-pub use self::options::MemberOptions;
-pub use self::output::Output;
+#[expect(deprecated, reason = "programs for earlier releases use them")]
+pub use self::released::{Actions, Bounds, Config};
 
 /// One cluster member. The crate page shows how to drive it.
 pub struct Member {
@@ -92,7 +92,7 @@ impl Member {
         self.cx.failure
     }
 
-    /// Stops the member. Every waiting caller gets a result. Afterwards, only [`Self::take_actions`] may be called.
+    /// Stops the member. Every waiting caller gets a result. Afterwards, only [`Self::take_output`] may be called.
     pub fn stop(&mut self) {
         self.cx.status.set_stopping();
         self.cx.status.set_linearizable_reads(false);
@@ -110,14 +110,14 @@ impl Member {
 
     /// Returns true if the cluster has only this member, and no learners.
     pub fn is_single_member(&self) -> bool {
-        self.node.is_single_member(&self.cx)
+        self.node.is_single_member()
     }
 
     /// Returns true if the unflushed data is twice the amount at which this member's own writes wait. It then takes no
     /// entries from other members either: they would be applied faster than they are flushed, and fill its memory.
     #[doc(hidden)]
     pub fn is_flush_far_behind(&self) -> bool {
-        is_flush_far_behind(&self.cx, &self.stores.backend)
+        storage::is_flush_far_behind(&self.cx, &self.stores.backend)
     }
 
     /// Returns the guard, with the arguments that it judges by.

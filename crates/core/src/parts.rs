@@ -7,6 +7,7 @@
 //! |---|---|
 //! | [`context`] | the settings, the clock, request ids, the status for other threads, and the work for the driver |
 //! | [`raft_node`] | raft with its log in memory, the writes to the WAL, and the entries and snapshots for followers |
+//! | [`next_step`] | nothing: it has the types in which parts return work |
 //! | [`applying`] | the applied index, the committed entries that wait, and the work budget of a turn |
 //! | [`peers`] | the connections to the other members, and their conditions |
 //! | [`guard`] | the lineage, the evidence of lost data, and a suspension. It decides which messages raft gets |
@@ -18,6 +19,8 @@
 //! | [`leases`] | renewals, expiry, checkpoints and lists of leases |
 //! | [`membership`] | the checks of member changes, this member's attributes, and the cluster version |
 //! | [`quota_monitor`] | the quota, and the way out of a NOSPACE alarm |
+//!
+//! The member also has the replicated [`Stores`](crate::Stores), which it lends to the parts, and the feeds (`feed/subscriptions.rs`).
 //!
 //! [`Context`]: context::Context
 //! [`NextStep`]: next_step::NextStep

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use quorate_proto::MemberId;
 use quorate_proto::raftpb::{ConfChange, ConfChangeType};
 
-use crate::actions::LogEvent;
 use crate::cluster::{Cluster, Member};
 use crate::ids::member_id;
+use crate::output::LogEvent;
 use crate::{Error, MemberChange};
 
 /// Time that a member must have been connected to count, in milliseconds. Source: etcd v3.7.1 server.go HealthInterval.

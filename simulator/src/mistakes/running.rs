@@ -2,7 +2,7 @@
 use std::path::Path;
 
 use quorate_core::{
-    Actions, ApplyResult, FailureKind, HasStarted, Introduction, Member, Output, Proposal, Request,
+    ApplyResult, FailureKind, HasStarted, Introduction, Member, Output, Proposal, Request,
     SnapshotSource, Submission, SubmitResult, Token,
 };
 use quorate_node::Failure;
@@ -253,38 +253,32 @@ impl Run {
             return Ok(false);
         };
         // This world has no feeds, and checks neither authors nor times.
-        let Output {
-            mut actions,
-            key_index,
-            long_write,
-            list_job,
-            log_read,
-            introductions,
-            is_rejected,
-            unstored_history,
-            own_revisions: _,
-            skipped_revisions: _,
-            feed_replies: _,
-            missed_since_ms: _,
-        } = running.member.take_output();
-        running.install = actions.install.map(|install| (install, key_index));
-        running.is_history_unstored |= unstored_history.is_some();
-        running.log_read = log_read;
+        let mut output = running.member.take_output();
+        let introductions = std::mem::take(&mut output.introductions);
+        let is_rejected = output.is_rejected;
+        running.install = output
+            .install
+            .map(|install| (install, output.key_index.take()));
+        running.is_history_unstored |= output.unstored_history.is_some();
+        running.log_read = output.log_read.take();
         let read = running.read_log(&disk);
         let has_read = read.is_some();
         if let Some(read) = read {
             running.member.handle_log_read(read);
         }
-        let is_busy = run_jobs(&mut running.member, long_write, list_job)
-            || has_read
-            || !(actions.send.is_empty() && actions.persist.is_empty() && introductions.is_empty());
-        let removed = actions.take_removed_peers();
-        actions
+        let is_busy = run_jobs(
+            &mut running.member,
+            output.long_write.take(),
+            output.list_job.take(),
+        ) || has_read
+            || !(output.send.is_empty() && output.persist.is_empty() && introductions.is_empty());
+        let removed = output.take_removed_peers();
+        output
             .peers
             .drain(..)
             .for_each(|change| running.change_peer(change));
-        running.is_ready |= actions.ready;
-        if actions.ask_versions {
+        running.is_ready |= output.ready;
+        if output.ask_versions {
             let ids = running
                 .peers
                 .keys()
@@ -293,15 +287,15 @@ impl Run {
         }
         // A member with `--update-peer-urls` does not use a stored URL, not even for one message.
         self.host(number).redial();
-        let mut images = std::mem::take(&mut actions.images).into_iter();
-        for message in std::mem::take(&mut actions.send) {
+        let mut images = std::mem::take(&mut output.images).into_iter();
+        for message in std::mem::take(&mut output.send) {
             let image = (message.r#type() == MessageType::MsgSnap).then(|| images.next());
             self.send(number, message, image.flatten());
         }
         for id in introductions {
             self.introduce(number, id);
         }
-        for (token, result) in actions.replies.drain(..) {
+        for (token, result) in output.replies.drain(..) {
             if let Some((_, slot)) = self.awaited.as_mut().filter(|(own, _)| *own == token) {
                 *slot = Some(result);
             }
@@ -312,8 +306,8 @@ impl Run {
                 .for_each(|change| running.change_peer(change));
         }
         self.host(number).redial();
-        let is_removed = actions.removed;
-        match self.use_disk(number, actions)? {
+        let is_removed = output.removed;
+        match self.use_disk(number, output)? {
             Err(why) => self.handle_failure(number, why)?,
             Ok(()) if is_removed || is_rejected => self.handle_removal(number)?,
             Ok(()) => {}
@@ -322,21 +316,21 @@ impl Run {
     }
 
     /// Does the work on the disk. The inner error ends the member.
-    fn use_disk(&mut self, number: u64, mut actions: Actions) -> CheckResult<Result<(), String>> {
+    fn use_disk(&mut self, number: u64, mut output: Output) -> CheckResult<Result<(), String>> {
         // A member must not hear of a snapshot from another history, which the mark in its log would make final.
-        let has_mark = actions.persist.iter().any(|batch| batch.snapshot.is_some());
-        let is_checked = (has_mark || actions.install.is_some()) && !self.may_mix;
+        let has_mark = output.persist.iter().any(|batch| batch.snapshot.is_some());
+        let is_checked = (has_mark || output.install.is_some()) && !self.may_mix;
         let held = is_checked.then(|| self.held_by(number, Entries::KnownAsCommitted));
         let machine = &mut self.host(number).machine;
-        actions
+        output
             .unused_images
             .iter()
             .for_each(|index| machine.discard_image(*index));
         let Some(running) = machine.running.as_mut() else {
             return Ok(Ok(()));
         };
-        let fatal = actions.fatal.take();
-        let done = write_files(running, actions).and(fatal.map_or(Ok(()), Err));
+        let fatal = output.fatal.take();
+        let done = write_files(running, output).and(fatal.map_or(Ok(()), Err));
         held.map_or(Ok(()), |held| self.check_kept(number, &held, "a snapshot"))?;
         Ok(done)
     }
@@ -497,17 +491,17 @@ impl Run {
     }
 }
 
-fn write_files(running: &mut RunningMember, actions: Actions) -> Result<(), String> {
-    running.writing = actions.persist;
-    running.release_index = actions.release_log;
+fn write_files(running: &mut RunningMember, output: Output) -> Result<(), String> {
+    running.writing = output.persist;
+    running.release_index = output.release_log;
     if let Some(synced) = running.write_log()? {
         running.member.handle_synced(&synced);
     }
-    if let Some(job) = actions.flush {
+    if let Some(job) = output.flush {
         job.run().map_err(|error| error.to_string())?;
         running.member.handle_flushed();
     }
-    for snapshot in actions.save_snapshots {
+    for snapshot in output.save_snapshots {
         running.snapshots_to_save.push_back(snapshot);
         running.save_snapshot()?;
     }

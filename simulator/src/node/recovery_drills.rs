@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use quorate_core::{
-    BboltEncoder, ImageHash, InitialMember, Member, Output, RestoreConfig, restore_backup_streaming,
+    BboltEncoder, ImageHash, InitialMember, Member, RestoreConfig, Settings,
+    restore_backup_streaming,
 };
 use quorate_disk::{CrashPolicy, Disk, SimDisk};
 use quorate_mvcc::Reader;
@@ -147,14 +148,16 @@ impl Machine {
             cluster_id,
             ..
         } = opened;
-        let mut config = self.config(now_ms);
-        config.member_id = member_id;
-        config.cluster_id = cluster_id;
-        let tick_ms = config.tick_ms;
+        let settings = Settings {
+            member_id,
+            cluster_id,
+            is_new_history: true,
+            ..self.settings(now_ms)
+        };
+        let tick_ms = settings.tick_ms;
         let mut own_ms = self.clock.at(now_ms);
         let logger = slog::Logger::root(slog::Discard, slog::o!());
-        let options = self.member_options(None, &[], true, None);
-        let mut member = Member::with_options(config, options, log, stores, &logger, own_ms)
+        let mut member = Member::start(settings, log, stores, &logger, own_ms)
             .map_err(|e| format!("cannot start raft: {e}"))?;
         for _ in 0..TICKS_MAX {
             own_ms += tick_ms;
@@ -162,27 +165,13 @@ impl Machine {
             member.handle_tick(own_ms);
             loop {
                 // This member has no peers, clients or feeds.
-                let Output {
-                    actions,
-                    key_index: _,
-                    long_write,
-                    list_job,
-                    // The member is alone.
-                    log_read: _,
-                    introductions: _,
-                    is_rejected: _,
-                    unstored_history: _,
-                    own_revisions: _,
-                    skipped_revisions: _,
-                    feed_replies: _,
-                    missed_since_ms: _,
-                } = member.take_output();
-                if let Some(why) = actions.fatal {
+                let output = member.take_output();
+                if let Some(why) = output.fatal {
                     return Err(why);
                 }
-                let had_job = run_jobs(&mut member, long_write, list_job);
-                if !actions.persist.is_empty() {
-                    let synced = wal.append(&actions.persist).map_err(|e| e.to_string())?;
+                let had_job = run_jobs(&mut member, output.long_write, output.list_job);
+                if !output.persist.is_empty() {
+                    let synced = wal.append(&output.persist).map_err(|e| e.to_string())?;
                     member.handle_synced(&synced);
                 } else if !had_job {
                     break;

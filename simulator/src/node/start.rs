@@ -3,8 +3,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use quorate_core::{
-    Config, Lineage, Member, MemberOptions, ROWS_SUFFIX, RecoveredLog, Stopwatch, Stores,
-    has_new_history, rows_file,
+    Lineage, Member, ROWS_SUFFIX, RecoveredLog, Settings, Stopwatch, Stores, has_new_history,
+    rows_file,
 };
 use quorate_disk::{Disk, SimDisk};
 use quorate_mvcc::{EventSignal, WatchHub};
@@ -162,8 +162,16 @@ impl Machine {
         let own_ms = self.clock.at(now_ms);
         let is_new_history =
             has_new_history(&self.disk, Path::new(DATA_DIR)).map_err(|e| e.to_string())?;
-        let options = self.member_options(history, &remotes, is_new_history, leader_within_ms);
-        let member = self.start_member(options, log, stores, now_ms)?;
+        let next = self.next_version.take();
+        self.version = next.unwrap_or_else(|| self.version_for(&stores));
+        let settings = Settings {
+            history,
+            remotes: remotes.clone(),
+            is_new_history,
+            leader_within_ms,
+            ..self.settings(now_ms)
+        };
+        let member = self.start_member(settings, log, stores, now_ms)?;
         let current_stores = member.current_stores();
         let options = self.limits.watch_options(self.random.number());
         let event_signal = EventSignal::default();
@@ -230,49 +238,15 @@ impl Machine {
 
     fn start_member(
         &mut self,
-        options: MemberOptions,
+        settings: Settings,
         log: RecoveredLog,
         stores: Stores,
         now_ms: u64,
     ) -> Result<Member, String> {
         stores.backend.set_thresholds(self.limits.backend);
-        let next = self.next_version.take();
-        self.version = next.unwrap_or_else(|| self.version_for(&stores));
-        let config = self.config(now_ms);
         let logger = slog::Logger::root(slog::Discard, slog::o!());
-        Member::with_options(config, options, log, stores, &logger, self.clock.at(now_ms))
+        Member::start(settings, log, stores, &logger, self.clock.at(now_ms))
             .map_err(|e| format!("cannot start raft: {e}"))
-    }
-
-    /// Returns the options of the member. The arguments are the results of its startup.
-    pub(super) fn member_options(
-        &self,
-        history: Option<Lineage>,
-        remotes: &[pb::Member],
-        is_new_history: bool,
-        leader_within_ms: Option<u64>,
-    ) -> MemberOptions {
-        let limits = &self.limits;
-        MemberOptions {
-            history,
-            remotes: remotes.to_vec(),
-            is_new_history,
-            expects_member_lists: true,
-            leader_within_ms,
-            rejoins: self.rejoins,
-            keeps_authors: limits.keeps_authors,
-            has_priority_requests: limits.has_priority_requests,
-            hands_over_leadership: true,
-            disarms: true,
-            is_read_replica: false,
-            has_leader_in_headers: false,
-            small_flush_interval_ms: limits.small_flush_ms,
-            turn_work: limits.turn_work,
-            has_list_jobs: true,
-            reads_wal: true,
-            stopwatch: Stopwatch::default(),
-            thresholds: limits.thresholds,
-        }
     }
 
     /// Returns the version to start: the target of a downgrade if the stored data allows it, otherwise the usual version.
@@ -303,10 +277,11 @@ impl Machine {
         is_due.then_some(target)
     }
 
-    pub(super) fn config(&mut self, now_ms: u64) -> Config {
+    /// Returns the settings of the member, without the results of its startup.
+    pub(super) fn settings(&mut self, now_ms: u64) -> Settings {
         let limits = &self.limits;
         let wall_ms = WALL_CLOCK_START_MS + now_ms;
-        Config {
+        Settings {
             member_id: self.member_id,
             cluster_id: self.cluster_id,
             name: format!("m{}", self.number),
@@ -329,7 +304,24 @@ impl Machine {
             downgrade_check_ms: limits.downgrade_check_ms,
             strict_reconfig_check: limits.strict,
             cluster_version: self.version.clone(),
-            bounds: limits.bounds,
+            history: None,
+            remotes: Vec::new(),
+            is_new_history: false,
+            leader_within_ms: None,
+            expects_member_lists: true,
+            rejoins: self.rejoins,
+            keeps_authors: limits.keeps_authors,
+            has_priority_requests: limits.has_priority_requests,
+            hands_over_leadership: true,
+            disarms: true,
+            is_read_replica: false,
+            has_leader_in_headers: false,
+            small_flush_interval_ms: limits.small_flush_ms,
+            turn_work: limits.turn_work,
+            has_list_jobs: true,
+            reads_wal: true,
+            stopwatch: Stopwatch::default(),
+            thresholds: limits.thresholds,
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Plans of the seeds with a focus: short, and with much of what one rare case needs.
-use quorate_core::Bounds;
 
+use super::limits::with_queue_limits;
 use super::{FaultKind as K, Faults, Plan};
 use crate::Random;
 
@@ -123,7 +123,7 @@ impl Plan {
         limits.sync_ms = limits.sync_ms.min(10);
         match focus {
             Focus::TornLog => {
-                limits.bounds = Bounds::default();
+                limits.thresholds = with_queue_limits(limits.thresholds, |usual, _| usual);
                 limits.batch_bytes = 1 << 16;
                 limits.segment_bytes = 128 << 10;
                 limits.snapshot_count = 300;

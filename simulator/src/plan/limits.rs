@@ -1,5 +1,5 @@
 //! Limits of a member. They are drawn small, so that members reach them often.
-use quorate_core::{AutoCompaction, Bounds, Thresholds};
+use quorate_core::{AutoCompaction, Thresholds};
 use quorate_mvcc::WatchOptions;
 use quorate_server::recovery;
 
@@ -100,8 +100,6 @@ pub struct Limits {
     pub max_learners: usize,
     /// Bcrypt cost of password hashes.
     pub bcrypt_cost: u32,
-    /// Maximum sizes of the member's queues and batches.
-    pub bounds: Bounds,
     /// Number of leases from which on a new leader spreads their expiries. The same on all members.
     pub revokes_per_second: u64,
     /// Automatic compaction while the member leads.
@@ -164,7 +162,6 @@ impl Default for Limits {
             strict: false,
             max_learners: 1,
             bcrypt_cost: 4,
-            bounds: Bounds::default(),
             revokes_per_second: quorate_lease::Options::default().revokes_per_second,
             auto_compaction: AutoCompaction::Off,
         }
@@ -175,15 +172,15 @@ fn choose_size(random: &mut Random, among: &[u64]) -> usize {
     usize::try_from(random.choose(among)).unwrap_or(usize::MAX)
 }
 
-/// Draws the limits of queues and batches. Each is the default or a small value, but large enough for the member to serve.
-fn draw_bounds(random: &mut Random) -> Bounds {
-    let usual = Bounds::default();
-    let mut or = |usual: u64, small: &[u64]| match random.one_in(4) {
-        true => random.choose(small),
-        false => usual,
-    };
+/// Returns `thresholds` with other limits of queues and batches. For each, `or` chooses between the default and some small values, which are
+/// large enough for the member to serve.
+pub(super) fn with_queue_limits(
+    thresholds: Thresholds,
+    mut or: impl FnMut(u64, &[u64]) -> u64,
+) -> Thresholds {
+    let usual = Thresholds::default();
     let count = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
-    Bounds {
+    Thresholds {
         waiters: count(or(usual.waiters as u64, &[2, 5, 20])),
         reads: count(or(usual.reads as u64, &[1, 3, 10])),
         parked: count(or(usual.parked as u64, &[0, 1, 3])),
@@ -202,6 +199,7 @@ fn draw_bounds(random: &mut Random) -> Bounds {
         catchup_bytes: count(or(usual.catchup_bytes as u64, &[1_000, 20_000])),
         alone_bytes: count(or(usual.alone_bytes as u64, &[1_000, 20_000])),
         snapshot_log_bytes: or(usual.snapshot_log_bytes, &[2_000, 50_000]),
+        ..thresholds
     }
 }
 
@@ -300,6 +298,7 @@ impl Limits {
             few_voters: [1, usual.few_voters][below(2)],
             excerpt_branches: 4,
             small_database_bytes: 0,
+            ..self.thresholds
         };
         self.export_rows = [1, 3, 50][below(3)];
         self.import_rows = [20, 200][below(2)];
@@ -331,9 +330,13 @@ impl Limits {
                 _ => self.quota_bytes,
             };
         }
-        self.bounds = draw_bounds(random);
+        self.thresholds =
+            with_queue_limits(self.thresholds, |usual, small| match random.one_in(4) {
+                true => random.choose(small),
+                false => usual,
+            });
         // Raft requires this.
-        let uncommitted_bytes = &mut self.bounds.uncommitted_bytes;
+        let uncommitted_bytes = &mut self.thresholds.uncommitted_bytes;
         *uncommitted_bytes = self.batch_bytes.max(*uncommitted_bytes);
         self.births = or(usual.births, &[0, 1, 20], random);
         // Revision-based compaction runs every five minutes, which is longer than most runs.
@@ -363,7 +366,7 @@ impl Limits {
     /// Returns the additional time that an expiry may take, in milliseconds. A leader with little space for uncommitted entries
     /// may drop its own revocations, and repeats them after this time.
     pub(crate) fn revoke_retry_ms(&self) -> u64 {
-        let is_little = self.bounds.uncommitted_bytes < Bounds::default().uncommitted_bytes;
+        let is_little = self.thresholds.uncommitted_bytes < Thresholds::default().uncommitted_bytes;
         match is_little {
             true => quorate_core::request_timeout_ms(self.election_ms()),
             false => 0,

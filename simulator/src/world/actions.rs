@@ -1,5 +1,5 @@
 //! Execution of a member's actions, like in the server's raft loop and its threads.
-use quorate_core::{Actions, ListJob, LogEvent, LongWriteJob, Output, SubmitResult, Token};
+use quorate_core::{ListJob, LogEvent, LongWriteJob, Output, SubmitResult, Token};
 
 use super::events::split_machine;
 use super::trace_format::format_log_event;
@@ -16,36 +16,34 @@ impl World {
     /// Executes the actions of a member until it has no more that can be done immediately.
     pub(super) fn run_actions(&mut self, number: u64) {
         while let Some(running) = self.running(number) {
-            let Output {
-                mut actions,
-                key_index,
-                long_write,
-                list_job,
-                log_read,
-                introductions,
-                // This world has one cluster, so its members believe each rejection.
-                is_rejected: _,
-                unstored_history,
-                own_revisions,
-                skipped_revisions,
-                feed_replies,
-                // The world of the archive checks the times of entries.
-                missed_since_ms: _,
-            } = running.member.take_output();
-            if let Some(install) = actions.install {
-                running.install = Some((install, key_index));
+            // This world has one cluster, so its members believe each rejection. The world of the archive checks the times of entries.
+            let mut output = running.member.take_output();
+            let introductions = std::mem::take(&mut output.introductions);
+            let list_job = output.list_job.take();
+            let log_read = output.log_read.take();
+            if let Some(install) = output.install {
+                running.install = Some((install, output.key_index.take()));
             }
-            running.is_history_unstored |= unstored_history.is_some();
-            let fatal = actions.fatal.take();
+            running.is_history_unstored |= output.unstored_history.is_some();
+            let fatal = output.fatal.take();
             let writes_here = running.member.status().reads_are_linearizable()
-                && !actions.persist.is_empty()
+                && !output.persist.is_empty()
                 && !running.is_writing
                 && running.unwritten.is_empty()
                 && fatal.is_none();
             let writes_here = writes_here && self.random.one_in(2);
-            self.check_authors(number, &own_revisions, skipped_revisions, &actions.replies);
-            self.pass_to_feed(number, &actions.persist, feed_replies);
-            self.run_actions_once(number, actions, long_write, writes_here);
+            self.check_authors(
+                number,
+                &output.own_revisions,
+                output.skipped_revisions.take(),
+                &output.replies,
+            );
+            self.pass_to_feed(
+                number,
+                &output.persist,
+                std::mem::take(&mut output.feed_replies),
+            );
+            self.run_actions_once(number, output, writes_here);
             self.begin_handshakes(number, introductions);
             self.begin_list(number, list_job);
             self.begin_log_read(number, log_read);
@@ -89,13 +87,7 @@ impl World {
 
     /// Executes one batch of a member's actions: messages, log writes, responses and disk work. If `appends_inline`,
     /// the caller writes the log itself, so no write is scheduled.
-    fn run_actions_once(
-        &mut self,
-        number: u64,
-        mut actions: Actions,
-        long_write: Option<LongWriteJob>,
-        appends_inline: bool,
-    ) {
+    fn run_actions_once(&mut self, number: u64, mut output: Output, appends_inline: bool) {
         let counts = !self.has_empty_disk(number);
         let Some((machine, running)) = split_machine(self.machines.get_mut(&number)) else {
             return;
@@ -107,7 +99,7 @@ impl World {
             own_ms: machine.clock.at(self.now_ms),
         };
         let mut overwritten = false;
-        for entry in actions.persist.iter().flat_map(|b| &b.entries) {
+        for entry in output.persist.iter().flat_map(|b| &b.entries) {
             let last = machine.log.last_key_value().map_or(0, |(last, _)| *last);
             if last >= entry.index {
                 machine.log.split_off(&entry.index);
@@ -121,8 +113,8 @@ impl World {
             }
             machine.log.insert(index, entry);
         }
-        let removed = actions.take_removed_peers();
-        for change in std::mem::take(&mut actions.peers) {
+        let removed = output.take_removed_peers();
+        for change in std::mem::take(&mut output.peers) {
             running.change_peer(change);
         }
         if overwritten {
@@ -131,33 +123,33 @@ impl World {
         self.check_member_step(number);
         self.send_all(
             number,
-            std::mem::take(&mut actions.send),
-            std::mem::take(&mut actions.images),
+            std::mem::take(&mut output.send),
+            std::mem::take(&mut output.images),
         );
         if let Some(running) = self.running(number) {
             for change in removed {
                 running.change_peer(change);
             }
         }
-        self.queue_log_write(number, &mut actions, appends_inline);
-        for (token, outcome) in std::mem::take(&mut actions.replies) {
+        self.queue_log_write(number, &mut output, appends_inline);
+        for (token, outcome) in std::mem::take(&mut output.replies) {
             self.deliver_reply(number, token, outcome);
         }
-        if actions.published {
+        if output.published {
             self.schedule_watch_poll(number);
         }
-        self.schedule_disk_work(number, &mut actions, long_write);
-        self.handle_status_changes(number, actions);
+        self.schedule_disk_work(number, &mut output);
+        self.handle_status_changes(number, output);
     }
 
-    /// Queues the batches in `actions` for the log. Schedules a write unless one is in progress or the caller writes
+    /// Queues the batches in `output` for the log. Schedules a write unless one is in progress or the caller writes
     /// them itself (`appends_inline`).
-    fn queue_log_write(&mut self, number: u64, actions: &mut Actions, appends_inline: bool) {
+    fn queue_log_write(&mut self, number: u64, output: &mut Output, appends_inline: bool) {
         let Some(running) = self.running(number) else {
             return;
         };
-        running.unwritten.append(&mut actions.persist);
-        running.release_index = actions.release_log.or(running.release_index);
+        running.unwritten.append(&mut output.persist);
+        running.release_index = output.release_log.or(running.release_index);
         let has_work = !running.unwritten.is_empty() || running.release_index.is_some();
         if has_work && !running.is_writing && !appends_inline {
             self.begin_log_write(number);
@@ -188,24 +180,20 @@ impl World {
         ms + stall_ms
     }
 
-    fn schedule_disk_work(
-        &mut self,
-        number: u64,
-        actions: &mut Actions,
-        long_write: Option<LongWriteJob>,
-    ) {
+    fn schedule_disk_work(&mut self, number: u64, output: &mut Output) {
         let Some(running) = self.running(number) else {
             return;
         };
-        let saves = actions.save_snapshots.len();
+        let saves = output.save_snapshots.len();
         running
             .snapshots_to_save
-            .extend(std::mem::take(&mut actions.save_snapshots));
-        let flush = actions.flush.is_some();
-        running.flush = actions.flush.take().or(running.flush.take());
-        let compact = actions.compact.is_some();
-        running.compaction = actions.compact.take().or(running.compaction.take());
-        let install = actions.install.is_some();
+            .extend(std::mem::take(&mut output.save_snapshots));
+        let flush = output.flush.is_some();
+        running.flush = output.flush.take().or(running.flush.take());
+        let compact = output.compact.is_some();
+        running.compaction = output.compact.take().or(running.compaction.take());
+        let install = output.install.is_some();
+        let long_write = output.long_write.take();
         let is_pause = long_write.as_ref().is_some_and(LongWriteJob::is_pause);
         // The job runs at once, so that readers meet its unpublished changes in the index.
         let written = long_write.map(LongWriteJob::run);
@@ -278,14 +266,14 @@ impl World {
 
     /// Handles the actions that report a member's status: log events, requests for versions, unused snapshots, its own
     /// removal, and readiness for clients.
-    fn handle_status_changes(&mut self, number: u64, actions: Actions) {
-        for notice in &actions.notices {
+    fn handle_status_changes(&mut self, number: u64, output: Output) {
+        for notice in &output.notices {
             self.handle_log_event(number, notice);
         }
-        if actions.ask_versions {
+        if output.ask_versions {
             self.after(VERSIONS_MS, number, Event::MemberVersions);
         }
-        for index in actions.unused_images {
+        for index in output.unused_images {
             self.hit("snapshot not wanted when it came");
             if let Some(machine) = self.machines.get_mut(&number) {
                 machine.discard_image(index);
@@ -295,16 +283,16 @@ impl World {
         let Some(running) = self.running(number) else {
             return;
         };
-        if actions.removed && running.removed_ms.is_none() {
+        if output.removed && running.removed_ms.is_none() {
             running.removed_ms = Some(own_ms);
             self.write_trace(|| format!("m{number} applies its own removal"));
             self.hit("member applied its own removal");
         }
-        if actions.ready && self.has_empty_disk(number) {
+        if output.ready && self.has_empty_disk(number) {
             // Clients stay away, since a member does not promise to keep the writes that it accepts now.
             self.write_trace(|| format!("m{number} has created a second cluster"));
             self.hit("second cluster was created");
-        } else if actions.ready {
+        } else if output.ready {
             if let Some(running) = self.running(number) {
                 running.is_ready = true;
             }

@@ -6,7 +6,7 @@ use quorate_mvcc::{CompactionJob, LeaseChanges, PartialTxn, ReadLimit, WorkMeter
 use quorate_proto::LeaseId;
 
 use super::long_write::{KeysWritten, Progress};
-use crate::actions::LogEvent;
+use crate::output::LogEvent;
 use crate::quota::{self, Quota};
 use crate::{ApplyResult, Error, Request, StateCapture, Stores};
 

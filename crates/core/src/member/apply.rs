@@ -4,7 +4,7 @@
 //! 2. `Stores::apply` (`applier/request.rs`) checks alarms, permissions and quota, and calls the store of each request: for a put,
 //!    `Store::put_metered` (`mvcc/src/store.rs`).
 //! 3. The transaction is committed to the backend's memtable, which is flushed later, and the stores publish their new state.
-//! 4. `finish_replies` puts the result of each waiter into `Actions::replies`. The server delivers them by their tokens.
+//! 4. `finish_replies` puts the result of each waiter into `Output::replies`. The server delivers them by their tokens.
 //!
 //! A batch ends early when the work budget of the turn is spent, and before a long write (`parts/applying/long_writes.rs`).
 use quorate_mvcc::WorkMeter;
@@ -12,13 +12,11 @@ use quorate_proto::etcdserverpb::AlarmType;
 use raft::eraftpb::{Entry, EntryType};
 
 use super::Member;
-use crate::actions::{FailureKind, LogEvent};
 use crate::applier::{
     AppliedChange, ApplyBatch, ApplyError, Effects, EntryOutcome, LocalContext, LongWrite,
 };
-use crate::parts::membership::{
-    check_cluster_version, log_applied_change, result_of_change, update_connections,
-};
+use crate::output::{FailureKind, LogEvent};
+use crate::parts::membership;
 use crate::stores::response_limit;
 use crate::versions::Version;
 use crate::waiters::Waiter;
@@ -95,7 +93,7 @@ impl Member {
         let conf_state = self.node.store().conf_state();
         let required = self.membership.required_version();
         let (mut effects, storage_version) = batch.commit(&mut self.stores, conf_state, required);
-        self.cx.actions.published = true;
+        self.cx.output.published = true;
         if effects.is_reconfigured {
             self.node.log_conf_state(&mut self.cx);
         }
@@ -111,20 +109,19 @@ impl Member {
         if effects.is_reconfigured {
             self.update_cluster_status();
         }
-        self.cx.actions.replies.extend(results.changes);
+        self.cx.output.replies.extend(results.changes);
         self.finish_replies(results.requests, effects.out_of_space);
         if self
             .leases
             .is_next_expiry_due(&self.node, self.applying.applied())
         {
             let entries = self.revoke_expired_leases();
-            self.proposals
-                .propose(&mut self.cx, &mut self.node, &self.peers, entries);
+            self.propose(entries);
         }
         self.end_lagging_feeds();
         self.node
             .compact_log(&mut self.cx, &self.stores.backend, self.applying.applied());
-        if self.stores.backend.pending_bytes() >= self.cx.config.flush_bytes {
+        if self.stores.backend.pending_bytes() >= self.cx.settings.flush_bytes {
             self.storage.start_flush(&mut self.cx, &self.stores.backend);
         }
     }
@@ -154,10 +151,11 @@ impl Member {
         let client_waits = matches!(waiter, Some(Waiter::Client { .. }));
         let local = LocalContext {
             now_ms: self.cx.now_ms,
-            lease_checkpoint: self.cx.config.lease_checkpoint,
+            lease_checkpoint: self.cx.settings.lease_checkpoint,
             quota: self.quota_monitor.quota(),
             meter,
-            response_limit: client_waits.then(|| response_limit(self.cx.config.max_request_bytes)),
+            response_limit: client_waits
+                .then(|| response_limit(self.cx.settings.max_request_bytes)),
         };
         let identity = header.map(internal_raft_request::identity_of);
         let decoded = identity.zip(request);
@@ -243,7 +241,7 @@ impl Member {
             }
             self.membership.poll_versions_now();
         }
-        self.cx.actions.notices.append(&mut effects.alarm_changes);
+        self.cx.output.notices.append(&mut effects.alarm_changes);
         if effects.alarms_index.is_some() {
             self.cx.status.set_alarms(self.stores.alarm_list());
         }
@@ -330,10 +328,10 @@ impl Member {
         if matches!(applied.result, Err(ChangeError::TooManyLearners)) {
             self.guard.note_rejected_learner();
         }
-        log_applied_change(&mut self.cx, &self.stores.cluster, applied);
+        membership::log_applied_change(&mut self.cx, &self.stores.cluster, applied);
         let reconfigured = self.node.reconfigure(applied);
         reconfigured.map_err(|source| ApplyError::Raft { index, source })?;
-        update_connections(&mut self.cx, applied);
+        membership::update_connections(&mut self.cx, applied);
         // A WAL snapshot stores the current configuration, so none may be taken at an index before this change.
         self.storage.set_conf_index(index);
         // Raft drops other member changes while one is pending, so those that still wait may have to be proposed again.
@@ -346,7 +344,7 @@ impl Member {
         };
         Ok(Some((
             token,
-            result_of_change(&mut self.cx, &self.stores.cluster, applied, id),
+            membership::result_of_change(&mut self.cx, &self.stores.cluster, applied, id),
         )))
     }
 
@@ -365,6 +363,6 @@ impl Member {
             before: before.to_owned(),
             version,
         });
-        check_cluster_version(&mut self.cx, &self.stores.cluster);
+        membership::check_cluster_version(&mut self.cx, &self.stores.cluster);
     }
 }

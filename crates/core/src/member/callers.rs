@@ -1,4 +1,4 @@
-//! What concerns the waiting callers of all parts. A part with a new queue of callers belongs into each function here.
+//! The waiting callers of all parts. A part with a new queue of callers belongs into each function here.
 use super::Member;
 use crate::Token;
 

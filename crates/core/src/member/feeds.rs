@@ -60,8 +60,8 @@ impl Member {
     fn locate_entries(&self, first: u64) -> Location {
         let log = self.node.store();
         let applied = self.applying.applied();
-        let entries_max = self.cx.thresholds.feed_entries;
-        let bytes_max = self.cx.thresholds.feed_bytes;
+        let entries_max = self.cx.settings.thresholds.feed_entries;
+        let bytes_max = self.cx.settings.thresholds.feed_bytes;
         let digest_at = |index| {
             self.applying
                 .digest_at(index)

@@ -4,7 +4,6 @@ use quorate_wal::Synced;
 use super::Member;
 use crate::applier::LongWriteResult;
 use crate::parts::applying::AfterJob;
-use crate::parts::leases::ListJob;
 use crate::parts::raft_node::LogRead;
 use crate::{SubmitResult, Token};
 
@@ -53,14 +52,6 @@ impl Member {
             self.node.send_read_entries(follower);
             self.process_ready();
         }
-    }
-
-    /// Returns the next long list to build, or `None` if none waits or one is being built.
-    ///
-    /// A driver that never calls this gets all lists from the member itself.
-    pub fn take_list_job(&mut self) -> Option<ListJob> {
-        self.leases.enable_list_jobs();
-        self.leases.start_list_job(&self.stores)
     }
 
     /// Handles the end of a compaction: replies to the callers that waited for it, and starts the next one.

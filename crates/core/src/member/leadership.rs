@@ -1,11 +1,11 @@
-//! Whether this member leads, and the transfer of its leadership.
+//! The leadership of this member, and its transfer.
 use std::collections::BTreeMap;
 
 use quorate_proto::MemberId;
 
 use super::Member;
 use crate::Contact;
-use crate::parts::transfers::transfer_for_stop;
+use crate::parts::transfers;
 
 impl Member {
     /// Returns true if this member leads.
@@ -18,8 +18,12 @@ impl Member {
     ///
     /// The caller must continue to drive the member until [`Self::leads`] returns false, or until it no longer wants to wait.
     pub fn transfer_leadership_for_stop(&mut self) -> Option<MemberId> {
-        let target =
-            transfer_for_stop(&self.cx, &mut self.node, &self.stores.cluster, &self.peers)?;
+        let target = transfers::transfer_for_stop(
+            &self.cx,
+            &mut self.node,
+            &self.stores.cluster,
+            &self.peers,
+        )?;
         self.process_ready();
         Some(target)
     }

@@ -26,7 +26,7 @@ impl Member {
 
     /// Handles the lineage summary of a peer, from its request or its response. Completes this member's lineage from
     /// it, and decides whether raft may exchange messages with the peer. If the peer has another lineage, this member
-    /// may have to stop, as the table of this module says.
+    /// may have to stop, as the table in `parts/guard/introductions.rs` says.
     #[doc(hidden)]
     pub fn handle_history_summary(&mut self, summary: &LineageSummary) {
         let (guard, cx, view) = self.split_guard();

@@ -6,7 +6,7 @@ use super::Member;
 use crate::message_validation;
 use crate::message_validation::RejectReason;
 use crate::parts::proposals::Forwarded;
-use crate::parts::storage::is_flush_far_behind;
+use crate::parts::storage;
 use crate::raft_conversion::message_to_raft;
 
 impl Member {
@@ -65,7 +65,7 @@ impl Member {
                 let forwarded = Forwarded {
                     bound_term: (message.term != 0).then_some(message.term),
                     entries: message.entries.into(),
-                    ends_ms: self.cx.now_ms + self.cx.config.request_timeout_ms(),
+                    ends_ms: self.cx.now_ms + self.cx.settings.request_timeout_ms(),
                 };
                 self.proposals.handle_forwarded(
                     &mut self.cx,
@@ -80,7 +80,7 @@ impl Member {
             // and its heartbeats still arrive.
             MessageType::MsgAppend
                 if !message.entries.is_empty()
-                    && is_flush_far_behind(&self.cx, &self.stores.backend) => {}
+                    && storage::is_flush_far_behind(&self.cx, &self.stores.backend) => {}
             MessageType::MsgReadIndex if self.node.is_leader() => self
                 .reads
                 .handle_read_index_request(&mut self.cx, &mut self.node, message),

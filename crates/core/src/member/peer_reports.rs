@@ -1,4 +1,4 @@
-//! What the driver finds out about other members: connections, conditions, quotas and versions.
+//! The driver's reports about other members: connections, conditions, quotas and versions.
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_proto::MemberId;
@@ -31,7 +31,7 @@ impl Member {
         // Without pre-votes, one wrong report would unseat the leader.
         let is_active = !self.cx.has_failed() && !self.guard.is_suspended();
         let is_followed = !self.node.is_leader() && self.node.leader_id() == id.0;
-        if !is_active || !self.cx.config.pre_vote || !is_followed {
+        if !is_active || !self.cx.settings.pre_vote || !is_followed {
             return;
         }
         let lost_calls = self.proposals.unrepeatable_ids();
@@ -51,13 +51,7 @@ impl Member {
             self.membership
                 .judge_versions(&mut self.cx, &self.stores.cluster, responses)
         {
-            self.proposals.propose_own(
-                &mut self.cx,
-                &mut self.node,
-                &self.stores,
-                &self.peers,
-                request,
-            );
+            self.propose_own(request);
         }
         self.process_ready();
     }

@@ -1,6 +1,6 @@
 //! The work that follows each input: raft's Readys are processed until nothing is left to do.
 use super::Member;
-use crate::parts::membership::downgrade_now;
+use crate::parts::membership;
 use crate::parts::next_step::{NextStep, WaitingRequest};
 use crate::parts::raft_node::RoleChange;
 use crate::read_index::AfterRead;
@@ -92,16 +92,9 @@ impl Member {
             let caller = read.caller();
             let step = match read.then {
                 AfterRead::Reply => NextStep::Reply(SubmitResult::ReadReady),
-                AfterRead::Renew(id) => self.leases.renew_now(
-                    &self.cx,
-                    &self.node,
-                    &mut self.stores,
-                    &self.applying,
-                    caller,
-                    id,
-                ),
+                AfterRead::Renew(id) => self.renew_now(caller, id),
                 AfterRead::Downgrade(action, target) => {
-                    downgrade_now(&self.stores.cluster, caller, action, target)
+                    membership::downgrade_now(&self.stores.cluster, caller, action, target)
                 }
                 AfterRead::Publish => {
                     self.membership
@@ -120,14 +113,7 @@ impl Member {
             let token = caller.token;
             match request {
                 WaitingRequest::Renew(id) => {
-                    let step = self.leases.renew_now(
-                        &self.cx,
-                        &self.node,
-                        &mut self.stores,
-                        &self.applying,
-                        caller,
-                        id,
-                    );
+                    let step = self.renew_now(caller, id);
                     self.continue_request(caller, step);
                 }
                 WaitingRequest::TimeToLive { id, keys } => {
@@ -143,8 +129,7 @@ impl Member {
         if !self.node.is_resuming(&self.cx) {
             self.applying.expire_waits(&mut self.cx);
         }
-        self.proposals
-            .propose(&mut self.cx, &mut self.node, &self.peers, entries);
+        self.propose(entries);
     }
 
     /// Copies term, leader and log indexes from raft to the status that other threads read. Also publishes whether
@@ -153,20 +138,20 @@ impl Member {
     pub(super) fn update_raft_status(&self) {
         self.cx.status.set_raft(
             self.node.term(),
-            self.guard.reported_leader(&self.cx, &self.node),
+            self.guard.reported_leader(&self.node),
             self.node.last_index(),
             self.node.committed(),
         );
         // While applying is blocked, a learner may have applied and acknowledged entries that this member has not
         // applied yet. A local read would then be stale, even on the only voter.
         let may_lag = self.node.is_waiting_for_disk()
-            || (self.applying.awaits_job() && !self.node.is_single_member(&self.cx));
+            || (self.applying.awaits_job() && !self.node.is_single_member());
         let reads_need_no_index =
-            self.node.is_caught_up_leader() && self.node.is_sole_voter(&self.cx) && !may_lag;
+            self.node.is_caught_up_leader() && self.node.is_sole_voter() && !may_lag;
         self.cx.status.set_long_write(self.applying.awaits_job());
         self.cx.status.set_linearizable_reads(reads_need_no_index);
         let held_bytes = self.node.store().entry_bytes();
-        let is_long = held_bytes > self.cx.config.bounds.held_bytes / 2;
+        let is_long = held_bytes > self.cx.settings.thresholds.held_bytes / 2;
         self.cx.status.set_long_log(is_long);
     }
 }

@@ -5,15 +5,15 @@ use quorate_wal::SnapshotMark;
 
 use super::{Member, store_handles};
 use crate::Stores;
-use crate::actions::{FailureKind, LogEvent, PeerChange};
-use crate::parts::membership::{add_peers, check_cluster_version};
+use crate::output::{FailureKind, LogEvent, PeerChange};
+use crate::parts::membership;
 
 impl Member {
     /// Asks the driver to delete the files of a received snapshot, unless raft has accepted one with this index and
     /// still needs it: the same one may arrive twice.
     pub fn handle_snapshot_rejected(&mut self, index: u64) {
         if !self.node.is_snapshot_wanted(index) {
-            self.cx.actions.unused_images.push(index);
+            self.cx.output.unused_images.push(index);
         }
     }
 
@@ -111,17 +111,17 @@ impl Member {
         self.cx.status.set_alarms(self.stores.alarm_list());
         self.cx.status.set_applied(applied.index);
         // The members may have changed in any way, so all connections are set up again.
-        self.cx.actions.peers.push(PeerChange::Clear);
-        add_peers(&mut self.cx, &self.stores.cluster);
-        self.cx.actions.published = true;
-        self.cx.actions.release_log = Some(position.index);
+        self.cx.output.peers.push(PeerChange::Clear);
+        membership::add_peers(&mut self.cx, &self.stores.cluster);
+        self.cx.output.published = true;
+        self.cx.output.release_log = Some(position.index);
         // The same snapshot may have arrived again during the installation. Those files are no longer needed.
-        self.cx.actions.unused_images.push(position.index);
+        self.cx.output.unused_images.push(position.index);
         self.cx.log(LogEvent::SnapshotInstalled {
             index: position.index,
             applied_before,
         });
-        check_cluster_version(&mut self.cx, &self.stores.cluster);
+        membership::check_cluster_version(&mut self.cx, &self.stores.cluster);
         self.apply_committed();
         self.process_ready();
         old

@@ -2,7 +2,7 @@
 //!
 //! 1. [`Member::handle_submissions`] encodes each write as an entry, registers a waiter under the request's id, and proposes the
 //!    batch (`parts/proposals.rs`). Raft appends it to the leader's log; a follower forwards it to the leader.
-//! 2. `take_ready` (`parts/raft_node/ready.rs`) puts raft's new entries into `Actions::persist`, and its messages into `Actions::send`. The
+//! 2. `take_ready` (`parts/raft_node/ready.rs`) puts raft's new entries into `Output::persist`, and its messages into `Output::send`. The
 //!    server performs both (`node/src/raft_loop/mod.rs`).
 //! 3. [`Member::handle_synced`] tells raft that the entries are durable here. Other members acknowledge theirs in messages.
 //! 4. Once an entry is durable on a majority and here, raft hands it out as committed in the next `Ready`. `apply_committed`
@@ -10,16 +10,16 @@
 use std::collections::BTreeSet;
 
 use super::Member;
-use crate::parts::membership::downgrade;
+use crate::parts::membership;
 use crate::parts::proposals::Author;
-use crate::parts::storage::is_flush_behind;
+use crate::parts::storage;
 use crate::read_index::AfterRead;
 use crate::{Submission, SubmitResult, Token};
 
 impl Member {
     /// Handles a batch of submissions. Each gets exactly one result, unless it is cancelled.
     pub fn handle_submissions(&mut self, submissions: Vec<Submission>) {
-        let is_stalled = is_flush_behind(&self.cx, &self.stores.backend);
+        let is_stalled = storage::is_flush_behind(&self.cx, &self.stores.backend);
         let mut entries = Vec::new();
         let mut entry_bytes = 0;
         for submission in without_cancelled_proposals(submissions) {
@@ -30,26 +30,22 @@ impl Member {
                 continue;
             }
             // Proposals are collected into one batch for raft. A large batch is cut here, so that it fits into the log.
-            if entry_bytes > self.cx.config.bounds.proposed_bytes {
-                self.proposals.propose(
-                    &mut self.cx,
-                    &mut self.node,
-                    &self.peers,
-                    std::mem::take(&mut entries),
-                );
+            if entry_bytes > self.cx.settings.thresholds.proposed_bytes {
+                self.propose(std::mem::take(&mut entries));
                 self.process_ready();
                 entry_bytes = 0;
             }
             match submission {
                 Submission::Propose(proposal) => {
-                    if let Some(entry) = self.proposals.prepare_proposal(
+                    let entry = self.proposals.prepare_proposal(
                         &mut self.cx,
                         &self.stores,
                         &self.applying,
                         &self.guard,
                         proposal,
                         is_stalled,
-                    ) {
+                    );
+                    if let Some(entry) = entry {
                         entry_bytes += entry.data.len();
                         entries.push(entry);
                     }
@@ -80,7 +76,7 @@ impl Member {
                     action,
                     version,
                 } => {
-                    let step = downgrade(&self.stores.cluster, action, &version);
+                    let step = membership::downgrade(&self.stores.cluster, action, &version);
                     self.continue_request(self.cx.caller(token), step);
                 }
                 Submission::Digest { token, index } => self.reply_digest(token, index),
@@ -94,8 +90,7 @@ impl Member {
                 Submission::Cancel { token } => self.cancel_caller(token),
             }
         }
-        self.proposals
-            .propose(&mut self.cx, &mut self.node, &self.peers, entries);
+        self.propose(entries);
         self.process_ready();
     }
 
@@ -112,10 +107,10 @@ impl Member {
         self.proposals.announce_authors(authors);
     }
 
-    /// Accepts lease revocations up to twice [`Bounds::apply_gap`](crate::Bounds::apply_gap), so that an overloaded member
+    /// Accepts lease revocations up to twice [`Thresholds::apply_gap`](crate::Thresholds::apply_gap), so that an overloaded member
     /// still releases keys. Source: etcd v3.7.1 server/etcdserver/util.go `exceedsRequestLimit`.
     pub fn enable_priority_requests(&mut self) {
-        self.proposals.enable_priority_requests();
+        self.cx.settings.has_priority_requests = true;
     }
 
     /// Sets the minimum time between the starts of two batches of linearizable reads, in milliseconds. It is 0 at

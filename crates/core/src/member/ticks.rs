@@ -1,8 +1,8 @@
 //! The clock, and the periodic work.
 use super::Member;
-use crate::parts::leases::take_due_checkpoints;
+use crate::parts::leases;
 use crate::parts::next_step::OwnRequest;
-use crate::parts::storage::fail_if_database_unreadable;
+use crate::parts::storage;
 
 impl Member {
     /// Sets the clock, which never goes back. A leader that finds that its process was paused starts to confirm its
@@ -23,7 +23,7 @@ impl Member {
             return self.tick_suspended();
         }
         // Checks that may stop this member: an unreadable database, evidence of lost data, or no leader in time.
-        fail_if_database_unreadable(&mut self.cx, &self.stores.backend);
+        storage::fail_if_database_unreadable(&mut self.cx, &self.stores.backend);
         let (guard, cx, view) = self.split_guard();
         guard.judge_ignored_members(cx, view);
         self.guard.run_scheduled_failure(&mut self.cx);
@@ -115,25 +115,18 @@ impl Member {
                 );
             }
         }
-        self.proposals
-            .propose(&mut self.cx, &mut self.node, &self.peers, entries);
+        self.propose(entries);
         self.publish_when_due();
     }
 
     /// Proposes the lease checkpoints that are due.
     fn propose_checkpoints(&mut self) {
         let Some((request, ids)) =
-            take_due_checkpoints(&self.cx, &mut self.stores, self.proposals.waiters())
+            leases::take_due_checkpoints(&self.cx, &mut self.stores, self.proposals.waiters())
         else {
             return;
         };
-        self.proposals.propose_own(
-            &mut self.cx,
-            &mut self.node,
-            &self.stores,
-            &self.peers,
-            request,
-        );
+        self.propose_own(request);
         self.leases
             .note_checkpoints(&self.node, self.applying.applied(), ids);
     }
@@ -158,8 +151,7 @@ impl Member {
                 OwnRequest::internal(request),
             ));
         }
-        self.proposals
-            .propose(&mut self.cx, &mut self.node, &self.peers, entries);
+        self.propose(entries);
         self.quota_monitor.note_proposed(&self.node);
     }
 }

@@ -35,7 +35,7 @@ impl Applying {
         Self {
             applied,
             digests: RecentDigests::new(
-                cx.thresholds.recent_digests,
+                cx.settings.thresholds.recent_digests,
                 applied.index,
                 applied.digest,
             ),
@@ -105,7 +105,10 @@ impl Applying {
             self.long_writes.pause();
             return None;
         }
-        let count = self.backlog.len().min(cx.config.bounds.backlog_entries);
+        let count = self
+            .backlog
+            .len()
+            .min(cx.settings.thresholds.backlog_entries);
         let batch = ApplyBatch::begin(stores, self.applied, &self.backlog[count - 1]);
         self.timer_ns = (cx.stopwatch.now_ns)();
         Some((batch, count))

@@ -1,13 +1,13 @@
-//! What all parts share: the settings, the clock, and the way to the driver.
+//! The state that all parts share: the settings, the clock, and the way to the driver.
 use std::sync::Arc;
 
-use crate::actions::{FailureKind, LogEvent};
-use crate::config::Config;
 use crate::handles::{CurrentStores, StoreHandles};
 use crate::ids::RequestIds;
+use crate::output::{FailureKind, LogEvent};
+use crate::settings::Settings;
 use crate::status::MemberStatus;
 use crate::waiters::Caller;
-use crate::{Actions, Error, SubmitResult, Thresholds, Token};
+use crate::{Error, Output, SubmitResult, Token};
 
 /// Divisor of the room on the disk. The quotient is the size of the entries that triggers a snapshot, unless it is
 /// below [`TIGHT_LOG_BYTES`].
@@ -15,17 +15,17 @@ const DISK_ROOM_DIVISOR: u64 = 4;
 const TIGHT_LOG_BYTES: u64 = 2 << 20;
 
 pub(crate) struct Context {
-    pub(crate) config: Config,
-    pub(crate) thresholds: Thresholds,
+    pub(crate) settings: Settings,
     /// Status that other threads read.
     pub(crate) status: Arc<MemberStatus>,
     /// Handles with which other threads read the stores.
     pub(crate) current_stores: CurrentStores,
     pub(crate) ids: RequestIds,
+    /// The clock for measurements, from the end of the start on.
     pub(crate) stopwatch: Stopwatch,
     pub(crate) now_ms: u64,
     started_ms: u64,
-    pub(crate) actions: Actions,
+    pub(crate) output: Output,
     /// Cause of the first fatal error. The member then does nothing more, and a restart recovers it.
     pub(crate) failure: Option<FailureKind>,
 }
@@ -50,34 +50,28 @@ impl Default for Stopwatch {
 }
 
 impl Context {
-    pub(crate) fn new(
-        config: Config,
-        thresholds: Thresholds,
-        handles: StoreHandles,
-        now_ms: u64,
-    ) -> Self {
+    pub(crate) fn new(settings: Settings, handles: StoreHandles, now_ms: u64) -> Self {
         Self {
-            status: Arc::new(MemberStatus::new(config.cluster_id, config.member_id)),
+            status: Arc::new(MemberStatus::new(settings.cluster_id, settings.member_id)),
             current_stores: CurrentStores::new(handles),
-            ids: RequestIds::new(config.member_id, config.start_unix_ms),
-            config,
-            thresholds,
+            ids: RequestIds::new(settings.member_id, settings.start_unix_ms),
+            settings,
             stopwatch: Stopwatch::default(),
             now_ms,
             started_ms: now_ms,
-            actions: Actions::default(),
+            output: Output::default(),
             failure: None,
         }
     }
 
     /// Returns the wall clock, in milliseconds since 1970.
     pub(crate) fn unix_ms(&self) -> u64 {
-        self.config.start_unix_ms + (self.now_ms - self.started_ms)
+        self.settings.start_unix_ms + (self.now_ms - self.started_ms)
     }
 
     /// Adds an event to the operator's log.
     pub(crate) fn log(&mut self, event: LogEvent) {
-        self.actions.notices.push(event);
+        self.output.notices.push(event);
     }
 
     /// Replies to callers that the member stops.
@@ -96,15 +90,15 @@ impl Context {
     pub(crate) fn caller(&self, token: Token) -> Caller {
         Caller {
             token,
-            ends_ms: self.now_ms + self.config.request_timeout_ms(),
+            ends_ms: self.now_ms + self.settings.request_timeout_ms(),
         }
     }
 
     /// Stops the member with a fatal error. Only the first reason is kept. Raft is driven no further, and
-    /// [`Member::stop`](crate::Member::stop) replies to the waiting callers. Actions that were requested before are still executed.
+    /// [`Member::stop`](crate::Member::stop) replies to the waiting callers. Work that has arisen before is still done.
     pub(crate) fn fail_member(&mut self, kind: FailureKind, why: String) {
         self.failure.get_or_insert(kind);
-        self.actions.fatal.get_or_insert(why);
+        self.output.fatal.get_or_insert(why);
     }
 
     pub(crate) fn has_failed(&self) -> bool {
@@ -112,6 +106,6 @@ impl Context {
     }
 
     pub(crate) fn reply(&mut self, token: Token, outcome: SubmitResult) {
-        self.actions.replies.push((token, outcome));
+        self.output.replies.push((token, outcome));
     }
 }

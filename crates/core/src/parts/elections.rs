@@ -3,7 +3,7 @@ use raft::{INVALID_ID, StateRole};
 
 use self::failover::{Failover, watches_leader};
 use crate::Cluster;
-use crate::actions::{FailureKind, LogEvent};
+use crate::output::{FailureKind, LogEvent};
 use crate::parts::context::Context;
 use crate::parts::peers::Peers;
 use crate::parts::raft_node::RaftNode;
@@ -26,13 +26,12 @@ pub(crate) struct Elections {
 }
 
 impl Elections {
-    /// Creates the part. The member stops if it has no leader within `leader_within_ms`.
-    pub(crate) fn new(cx: &Context, leader_within_ms: Option<u64>) -> Self {
+    pub(crate) fn new(cx: &Context) -> Self {
         Self {
-            rng: SplitMix64::new(cx.config.seed),
+            rng: SplitMix64::new(cx.settings.seed),
             failover: Failover::default(),
             advance_until_ms: Some(cx.now_ms + ELECTION_ADVANCE_WAIT_MS),
-            leader_due_ms: leader_within_ms.map(|ms| cx.now_ms + ms),
+            leader_due_ms: cx.settings.leader_within_ms.map(|ms| cx.now_ms + ms),
         }
     }
 
@@ -43,7 +42,7 @@ impl Elections {
         let raft = node.raft();
         let is_unwritten = raft.raft_log.persisted < raft.raft_log.last_index();
         // A sole voter that campaigns becomes leader at once. Raft allows this only if its whole log is durable.
-        let must_wait = node.is_installing() || (node.is_sole_voter(cx) && is_unwritten);
+        let must_wait = node.is_installing() || (node.is_sole_voter() && is_unwritten);
         if raft.state != StateRole::Leader && must_wait {
             // The timer still advances, so that this member answers vote requests as usual.
             node.tick_election_timer();
@@ -63,8 +62,8 @@ impl Elections {
             return;
         };
         let has_links = peers.active().0.len() > 1;
-        if has_links && cx.config.initial_election_tick_advance {
-            let ticks = cx.config.election_ticks.saturating_sub(2);
+        if has_links && cx.settings.initial_election_tick_advance {
+            let ticks = cx.settings.election_ticks.saturating_sub(2);
             let links = peers.active().0.len();
             let notice = LogEvent::ElectionAdvanced { ticks, links };
             cx.log(notice);
@@ -94,7 +93,7 @@ impl Elections {
     /// that raft's own election does not come first.
     fn draw_election_timeout(&mut self, cx: &Context, node: &mut RaftNode) {
         if node.raft().election_elapsed == 0 {
-            let ticks = cx.config.election_ticks;
+            let ticks = cx.settings.election_ticks;
             let drawn = usize::try_from(self.rng.below(ticks as u64)).expect("below a usize");
             let jitter = if watches_leader(cx, node) {
                 ticks - 1
@@ -125,9 +124,8 @@ impl Elections {
         if cluster.members().count() == 1 {
             self.advance_until_ms = None;
         }
-        let may_campaign_early =
-            cx.config.initial_election_tick_advance || node.is_single_member(cx);
-        if may_campaign_early && node.is_sole_voter(cx) && !cx.has_failed() {
+        let may_start_early = cx.settings.initial_election_tick_advance || node.is_single_member();
+        if may_start_early && node.is_sole_voter() && !cx.has_failed() {
             node.campaign();
         }
     }

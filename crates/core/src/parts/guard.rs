@@ -22,8 +22,6 @@ pub(crate) struct DataGuard {
     introductions: Option<Introductions>,
     data_loss: DataLossDetector,
     suspension: Option<Suspension>,
-    /// True if a suspended member leaves its lost files once the cluster has all their data.
-    rejoins: bool,
     /// Sender and reason of the last rejected message, so that repeated rejections are logged only once.
     last_rejection: Option<(u64, RejectReason)>,
     /// True if this member believes a peer that it was removed, and has not told its driver yet.
@@ -41,12 +39,11 @@ pub(crate) struct View<'a> {
 
 impl DataGuard {
     /// Creates the guard. `term` is the member's term at its start.
-    pub(crate) fn new(term: u64, rejoins: bool) -> Self {
+    pub(crate) fn new(term: u64) -> Self {
         Self {
             introductions: None,
             data_loss: DataLossDetector::new(term),
             suspension: None,
-            rejoins,
             last_rejection: None,
             is_rejected: false,
         }

@@ -4,7 +4,7 @@
 //!
 //! 1. Pass a tick to `Member` (`tick_when_due` in `node/src/raft_loop/mod.rs`; on `engine`).
 //! 2. Collect a batch of expired leases (`expired` in `lease/src/lessor.rs`; on `engine`).
-//! 3. Propose a `LeaseRevoke` for each, unless this leader may have been replaced (`revoke_expired_leases` in `core/src/member/leases.rs`;
+//! 3. Propose a `LeaseRevoke` for each, unless this leader may have been replaced (`take_expired` in `core/src/parts/leases.rs`;
 //!    on `engine`).
 //! 4. On each member, delete the lease's keys in one revision, then the lease itself (`revoke` in `core/src/applier/request.rs`; on
 //!    `engine`).
@@ -17,7 +17,7 @@ use quorate_proto::{LeaseId, MemberId, etcdserverpb as pb};
 
 use self::lease_lists::ListJobs;
 use self::waiting_revocations::WaitingRevocations;
-use crate::actions::LogEvent;
+use crate::output::LogEvent;
 use crate::parts::applying::Applying;
 use crate::parts::context::Context;
 use crate::parts::next_step::{NextStep, OwnRequest, WaitingRequest};
@@ -154,7 +154,7 @@ impl Leases {
         caller: Caller,
         id: LeaseId,
     ) -> NextStep {
-        match self.is_revocation_waiting(cx, node, stores, applying, id) {
+        match self.is_revocation_waiting(node, stores, applying, id) {
             Some(true) => return NextStep::Reply(SubmitResult::LeaseRenewed { ttl_s: 0 }),
             Some(false) => {}
             None => return NextStep::AwaitApplied(WaitingRequest::Renew(id)),
@@ -261,7 +261,7 @@ impl Leases {
         let backlog = &mut self.renewals.revoke_backlog;
         let delay_ms = backlog.map_or(0, |backlog| backlog.delay_ms);
         // The later the revocations are, the larger is the batch.
-        let batch_len = revoke_batch_len(delay_ms).min(cx.config.bounds.revokes);
+        let batch_len = revoke_batch_len(delay_ms).min(cx.settings.thresholds.revokes);
         let lessor = &mut stores.lessor;
         let expired = lessor.expired(cx.now_ms, batch_len);
         // The lessor may have stopped at a limit. This is the time by which it is still behind after this batch.
@@ -344,12 +344,12 @@ pub(crate) fn take_due_checkpoints(
     stores: &mut Stores,
     waiters: &Waiters,
 ) -> Option<(OwnRequest, Vec<LeaseId>)> {
-    if !cx.config.lease_checkpoint {
+    if !cx.settings.lease_checkpoint {
         return None;
     }
     let mut due = stores
         .lessor
-        .checkpoints_due(cx.now_ms, cx.config.bounds.checkpoints);
+        .checkpoints_due(cx.now_ms, cx.settings.thresholds.checkpoints);
     if due.is_empty() {
         return None;
     }

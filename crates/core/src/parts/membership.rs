@@ -25,7 +25,7 @@ impl Membership {
     pub(crate) fn new(cx: &Context) -> Self {
         Self {
             publish_state: PublishState::NotYet,
-            version_monitor: VersionMonitor::new(cx.now_ms + cx.config.downgrade_check_ms),
+            version_monitor: VersionMonitor::new(cx.now_ms + cx.settings.downgrade_check_ms),
         }
     }
 }

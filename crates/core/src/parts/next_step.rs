@@ -14,7 +14,7 @@ pub(crate) enum WaitingRequest {
     Promote(MemberId),
 }
 
-/// What the request of a caller needs next.
+/// The next step in the request of a caller.
 pub(crate) enum NextStep {
     /// The caller gets this result.
     Reply(SubmitResult),

@@ -1,4 +1,4 @@
-//! What this member knows of the others: its connections to them, and their conditions.
+//! The other members: the connections to them, and their conditions.
 use std::collections::BTreeMap;
 
 use quorate_proto::MemberId;
@@ -28,7 +28,7 @@ impl Peers {
 
     /// Returns false if this leader's connections to a majority are down. The others may then elect another one at once.
     pub(crate) fn is_connected_to_quorum(&self, cx: &Context, cluster: &Cluster) -> bool {
-        let own_id = cx.config.member_id;
+        let own_id = cx.settings.member_id;
         // With `u64::MAX`, every active connection counts, however new it is.
         let connected = self
             .active
@@ -39,7 +39,7 @@ impl Peers {
     /// Returns the other voter that is best suited as the next leader: recently active ones go first, then those that
     /// reach the others, then fit ones, then the longest log. Returns `None` if there is no other voter.
     pub(crate) fn best_transferee(&self, cx: &Context, node: &RaftNode) -> Option<u64> {
-        let own_id = cx.config.member_id.0;
+        let own_id = cx.settings.member_id.0;
         let tracker = node.raft().prs();
         let voters = tracker.conf().voters();
         let candidates = tracker

@@ -34,10 +34,10 @@ pub(crate) use self::pending_proposals::Forwarded;
 /// Maximum size of a transaction that is kept decoded until it is applied, in bytes. A transaction of many small
 /// operations needs twenty times its encoded size in memory.
 const DECODED_TXN_BYTES_MAX: usize = 64 << 10;
-/// Multiple of [`Bounds::apply_gap`](crate::Bounds::apply_gap) up to which priority requests are accepted. Source: etcd
+/// Multiple of [`Thresholds::apply_gap`](crate::Thresholds::apply_gap) up to which priority requests are accepted. Source: etcd
 /// v3.7.1 v3_server.go maxPriorityGap.
 const PRIORITY_GAP_FACTOR: u64 = 2;
-/// Divisor of [`Bounds::uncommitted_bytes`](crate::Bounds::uncommitted_bytes). The quotient is the size of the writes that
+/// Divisor of [`Thresholds::uncommitted_bytes`](crate::Thresholds::uncommitted_bytes). The quotient is the size of the writes that
 /// may wait for a flush, so that raft accepts all of them afterwards.
 const STALLED_DIVISOR: u64 = 4;
 
@@ -49,8 +49,6 @@ pub(crate) struct Proposals {
     self_removal: Option<SelfRemoval>,
     /// Other members that take proposals with a term.
     binding_peers: BTreeSet<MemberId>,
-    /// True if lease revocations are accepted up to a larger gap of unapplied entries.
-    has_priority_requests: bool,
     /// `None` if the driver does not take them.
     own_revisions: Option<OwnRevisions>,
     /// Kind and start time of the member's own pending requests, by request id.
@@ -68,11 +66,9 @@ pub(crate) struct ProposalCounts {
 }
 
 impl Proposals {
-    /// Creates the part. With `keeps_authors`, it reports the revisions of this member's requests.
-    pub(crate) fn new(keeps_authors: bool, has_priority_requests: bool) -> Self {
+    pub(crate) fn new(cx: &Context) -> Self {
         Self {
-            own_revisions: keeps_authors.then(OwnRevisions::default),
-            has_priority_requests,
+            own_revisions: cx.settings.keeps_authors.then(OwnRevisions::default),
             ..Self::default()
         }
     }
@@ -126,11 +122,6 @@ impl Proposals {
         self.pending.add_again(id, conf_change_entry(data));
     }
 
-    /// See [`Member::enable_priority_requests`](crate::Member::enable_priority_requests).
-    pub(crate) fn enable_priority_requests(&mut self) {
-        self.has_priority_requests = true;
-    }
-
     /// Encodes a client's proposal, registers its waiter, and returns the entry, or holds it back if the
     /// flush is behind (`is_stalled`). Replies with an error instead if a limit is exceeded or the member will stop.
     /// Source: etcd v3.7.1 v3_server.go processInternalRaftRequestOnce.
@@ -162,7 +153,7 @@ impl Proposals {
             Request::Compaction(_) | Request::LeaseRevoke(_) | Request::Alarm(_)
         );
         let must_wait = is_stalled && !bypasses_stall;
-        let stalled_bytes_max = cx.config.bounds.uncommitted_bytes / STALLED_DIVISOR;
+        let stalled_bytes_max = cx.settings.thresholds.uncommitted_bytes / STALLED_DIVISOR;
         let is_stall_queue_full = self.stalled.bytes() as u64 > stalled_bytes_max;
         if is_overloaded || (must_wait && is_stall_queue_full) {
             cx.reply(token, SubmitResult::Failed(Error::TooManyRequests));
@@ -178,7 +169,7 @@ impl Proposals {
         }
         let data = internal_raft_request::encode(id, &identity, &request, raw.as_ref());
         // A shadow copies the writes of another cluster, so it must accept entries of any size.
-        if data.len() > cx.config.max_request_bytes && !cx.status.is_shadow() {
+        if data.len() > cx.settings.max_request_bytes && !cx.status.is_shadow() {
             cx.reply(token, SubmitResult::Failed(Error::RequestTooLarge));
             return None;
         }
@@ -212,14 +203,14 @@ impl Proposals {
         let paused_entries = applying.paused_entries();
         let committed = cx.status.committed();
         let gap = committed.saturating_sub(applying.applied().index + paused_entries);
-        let bounds = &cx.config.bounds;
+        let thresholds = &cx.settings.thresholds;
         let gap_max = match request {
-            Request::LeaseRevoke(_) if self.has_priority_requests => {
-                bounds.apply_gap.saturating_mul(PRIORITY_GAP_FACTOR)
+            Request::LeaseRevoke(_) if cx.settings.has_priority_requests => {
+                thresholds.apply_gap.saturating_mul(PRIORITY_GAP_FACTOR)
             }
-            _ => bounds.apply_gap,
+            _ => thresholds.apply_gap,
         };
-        gap > gap_max || self.waiters.len() >= bounds.waiters
+        gap > gap_max || self.waiters.len() >= thresholds.waiters
     }
 
     /// Passes entries of this member to raft, or keeps them while there is no settled leader. Fails their waiters if

@@ -25,9 +25,9 @@ use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::{MemberId, etcdserverpb as pb};
 
-use crate::actions::LogEvent;
 use crate::applier::Effects;
 use crate::has_started::HasStarted as _;
+use crate::output::LogEvent;
 use crate::parts::context::Context;
 use crate::parts::guard::DataGuard;
 use crate::parts::raft_node::RaftNode;
@@ -65,8 +65,6 @@ pub(crate) struct QuotaMonitor {
     /// Index of this leader's last proposal. It decides again after that is applied.
     proposed_index: u64,
     alarm: AlarmState,
-    /// True if this member leaves NOSPACE alarms to the operator.
-    keeps_alarms: bool,
 }
 
 /// Observations during the current NOSPACE alarm.
@@ -89,9 +87,8 @@ struct AlarmState {
 }
 
 impl QuotaMonitor {
-    /// Creates the part of a member that starts with these alarms, and a log that ends at `start_index`. Unless it `disarms`, it leaves
-    /// NOSPACE alarms to the operator.
-    pub(crate) fn new(quota: Quota, alarms: &Alarms, start_index: u64, disarms: bool) -> Self {
+    /// Creates the part of a member that starts with these alarms, and a log that ends at `start_index`.
+    pub(crate) fn new(quota: Quota, alarms: &Alarms, start_index: u64) -> Self {
         let is_active = alarms.is_active(AlarmType::Nospace);
         Self {
             quota,
@@ -101,7 +98,6 @@ impl QuotaMonitor {
                 is_from_before_start: is_active,
                 ..AlarmState::default()
             },
-            keeps_alarms: !disarms,
             next_warning_ms: 0,
             reports: BTreeMap::new(),
             reported_ms: 0,
@@ -129,7 +125,7 @@ impl QuotaMonitor {
             ALARM_REQUEST_INTERVAL_MS
         };
         let is_due = !self.is_requesting && cx.now_ms >= self.reported_ms + interval_ms;
-        if !is_due || !node.is_leader() || node.is_single_member(cx) {
+        if !is_due || !node.is_leader() || node.is_single_member() {
             return None;
         }
         self.is_requesting = true;
@@ -137,7 +133,7 @@ impl QuotaMonitor {
         let members = cluster.members();
         let known = members.filter(|m| !m.has_started() || is_quorate(MemberId(m.id)));
         let ids = known.map(|m| MemberId(m.id));
-        Some(ids.filter(|id| *id != cx.config.member_id).collect())
+        Some(ids.filter(|id| *id != cx.settings.member_id).collect())
     }
 
     /// See [`Member::handle_member_quotas`](crate::Member::handle_member_quotas).
@@ -197,7 +193,7 @@ impl QuotaMonitor {
             return Vec::new();
         }
         // The leader takes one step at a time: it decides again only after its last proposal is applied.
-        if !self.alarm.is_active || self.keeps_alarms || applied.index < self.proposed_index {
+        if !self.alarm.is_active || !cx.settings.disarms || applied.index < self.proposed_index {
             return Vec::new();
         }
         match self.usages_of_all(cx, &stores.cluster, own_usage) {
@@ -339,7 +335,7 @@ impl QuotaMonitor {
     ) -> Option<Vec<QuotaUsage>> {
         let ids = cluster.members().map(|m| MemberId(m.id));
         let mut usages = vec![own];
-        for id in ids.filter(|id| *id != cx.config.member_id) {
+        for id in ids.filter(|id| *id != cx.settings.member_id) {
             let report = self.reports.get(&id)?;
             if let Some(usage) = report {
                 usages.push(*usage);
@@ -382,7 +378,7 @@ impl QuotaMonitor {
         let reader = stores.kv.reader();
         let alarm_revision = alarm.revision?;
         let current = reader.current_revision();
-        if cx.config.auto_compaction != AutoCompaction::Off {
+        if cx.settings.auto_compaction != AutoCompaction::Off {
             return None;
         }
         // A survey is outdated after another compaction.
@@ -435,6 +431,6 @@ impl QuotaMonitor {
 
     /// Makes the quota that of new stores.
     pub(crate) fn reset_quota(&mut self, cx: &Context, backend: &Backend) {
-        self.quota = Quota::new(backend.clone(), cx.config.quota_bytes);
+        self.quota = Quota::new(backend.clone(), cx.settings.quota_bytes);
     }
 }

@@ -57,13 +57,11 @@ pub(crate) struct RaftNode {
 }
 
 impl RaftNode {
-    /// Starts raft on a recovered log, whose entries up to `applied` are in the stores. `reads_wal` is true if the driver runs each
-    /// [`LogReadJob`].
+    /// Starts raft on a recovered log, whose entries up to `applied` are in the stores.
     pub(crate) fn new(
         cx: &Context,
         log: RecoveredLog,
         applied: Applied,
-        reads_wal: bool,
         logger: &slog::Logger,
     ) -> raft::Result<Self> {
         let entries = log.entries.into_iter().map(wal_entry_to_raft).collect();
@@ -85,16 +83,21 @@ impl RaftNode {
             applied.index >= base.index && applied.index <= memory.last().index,
             "recovery let a gap pass"
         );
-        let raft_config = raft_config(&cx.config, applied.index);
+        let raft_config = raft_config(&cx.settings, applied.index);
         let mut node = Self {
-            raw: start_raft(&raft_config, cx.thresholds.few_voters, memory, logger)?,
+            raw: start_raft(
+                &raft_config,
+                cx.settings.thresholds.few_voters,
+                memory,
+                logger,
+            )?,
             leadership: Leadership::new(cx.now_ms),
             pause_detector: PauseDetector::new(cx.now_ms),
             pending_syncs: PendingSyncs::new((log.hard_state.term, log.hard_state.vote)),
             pending_removals: PendingRemovals::new(durable_commit),
             last_acknowledgement: LastAcknowledgement::default(),
             resent_probes: ResentProbes::default(),
-            catch_up: CatchUp::new(reads_wal),
+            catch_up: CatchUp::new(cx.settings.reads_wal),
             compacted_at: 0,
             received_snapshot: ReceivedSnapshot::default(),
             unsent_snapshots: Vec::new(),

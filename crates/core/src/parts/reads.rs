@@ -6,7 +6,7 @@ use quorate_backend::Applied;
 use raft::StateRole;
 use raft::eraftpb::Message;
 
-use crate::actions::LogEvent;
+use crate::output::LogEvent;
 use crate::parts::context::Context;
 use crate::parts::raft_node::{RaftNode, RoleChange};
 use crate::read_index::{AfterRead, OWN_READ, RETRY_MS, ReadIndexQueue, WaitingRead};
@@ -59,7 +59,7 @@ impl Reads {
     /// Queues a linearizable read; `then` runs once its read index is applied. Rejects the caller if too many reads
     /// wait.
     pub(crate) fn enqueue(&mut self, cx: &mut Context, caller: Caller, then: AfterRead) {
-        if self.queue.len() >= cx.config.bounds.reads {
+        if self.queue.len() >= cx.settings.thresholds.reads {
             return cx.reply(caller.token, SubmitResult::Failed(Error::TooManyRequests));
         }
         self.queue.enqueue(caller.token, then, caller.ends_ms);
@@ -162,7 +162,7 @@ impl Reads {
     ) {
         if node.raft().commit_to_current_term() {
             node.step_read_index(cx, request);
-        } else if self.early_requests.len() < cx.config.bounds.early_reads {
+        } else if self.early_requests.len() < cx.settings.thresholds.early_reads {
             self.early_requests.push(request);
         }
     }

@@ -4,8 +4,8 @@ use quorate_backend::Backend;
 use self::compaction::Compactions;
 use self::flush::FlushState;
 use self::log_snapshots::LogSnapshots;
-use crate::actions::FailureKind;
 use crate::auto_compaction::AutoCompactor;
+use crate::output::FailureKind;
 use crate::parts::context::Context;
 use crate::parts::raft_node::{RaftNode, RecoveredLog};
 use crate::{Stores, Token};
@@ -25,17 +25,17 @@ pub(crate) struct Storage {
 }
 
 impl Storage {
-    /// Creates the part for a recovered log. `small_flush_interval_ms` is the time between flushes of little data.
-    pub(crate) fn new(cx: &Context, log: &RecoveredLog, small_flush_interval_ms: u64) -> Self {
+    /// Creates the part for a recovered log.
+    pub(crate) fn new(cx: &Context, log: &RecoveredLog) -> Self {
         let log_bytes = log
             .entries
             .iter()
             .map(|entry| entry.data.len() as u64)
             .sum();
         Self {
-            flush: FlushState::new(cx.now_ms, small_flush_interval_ms),
+            flush: FlushState::new(cx.now_ms),
             compactions: Compactions::default(),
-            auto_compactor: AutoCompactor::new(cx.config.auto_compaction, cx.now_ms),
+            auto_compactor: AutoCompactor::new(cx.settings.auto_compaction, cx.now_ms),
             log_snapshots: LogSnapshots::new(log.snapshot.index, log_bytes),
         }
     }
@@ -52,7 +52,7 @@ impl Storage {
 
     /// Replies to all callers, because the member stops.
     pub(crate) fn stop(&mut self, cx: &mut Context) {
-        cx.actions.replies.extend(self.compactions.drain_callers());
+        cx.output.replies.extend(self.compactions.drain_callers());
     }
 
     /// Continues the compaction and the WAL snapshot that have waited for a flush.

@@ -3,7 +3,7 @@ use quorate_backend::Backend;
 use quorate_proto::MemberId;
 
 use self::leader_priority::LeaderPriorities;
-use crate::actions::LogEvent;
+use crate::output::LogEvent;
 use crate::parts::context::Context;
 use crate::parts::peers::Peers;
 use crate::parts::raft_node::RaftNode;
@@ -16,8 +16,6 @@ mod leader_priority;
 pub(crate) struct Transfers {
     callers: LeaderTransfers,
     priorities: LeaderPriorities,
-    /// True if this member passes on its leadership while its disk is stalled or full, or its database is damaged.
-    hands_over: bool,
     /// Time before which leadership is not passed on again because of damage or a full disk.
     next_damage_transfer_ms: u64,
 }
@@ -64,13 +62,6 @@ impl LeaderTransfers {
 }
 
 impl Transfers {
-    pub(crate) fn new(hands_over: bool) -> Self {
-        Self {
-            hands_over,
-            ..Self::default()
-        }
-    }
-
     /// Returns the number of callers that wait for the next leader.
     pub(crate) fn caller_count(&self) -> usize {
         self.callers.len()
@@ -118,7 +109,7 @@ impl Transfers {
     pub(crate) fn finish_transfers(&mut self, cx: &mut Context, node: &RaftNode) {
         let now_ms = cx.now_ms;
         let leader = node.leader_id();
-        let limit_ms = cx.config.request_timeout_ms();
+        let limit_ms = cx.settings.request_timeout_ms();
         let finished = self.callers.take_finished(leader, now_ms, limit_ms);
         for transfer in finished {
             let outcome = if transfer.target.0 == leader {
@@ -142,7 +133,7 @@ impl Transfers {
         backend: &Backend,
         peers: &Peers,
     ) {
-        if self.hands_over {
+        if cx.settings.hands_over_leadership {
             transfer_when_stalled(cx, node, peers);
             self.transfer_when_damaged(cx, node, backend, peers);
         }
@@ -152,7 +143,7 @@ impl Transfers {
 /// Transfers leadership if the log completed no write for an election timeout, because such a leader delays the
 /// whole cluster. The next leader must have been active lately, and must reach the other members.
 fn transfer_when_stalled(cx: &mut Context, node: &mut RaftNode, peers: &Peers) {
-    let limit_ms = cx.config.election_timeout_ms();
+    let limit_ms = cx.settings.election_timeout_ms();
     let is_stalled = node.is_log_stalled(cx.now_ms, limit_ms);
     if !is_stalled || !node.is_leader() || node.is_transferring() {
         return;
@@ -178,7 +169,7 @@ pub(crate) fn transfer_for_stop(
     if !node.is_leader() {
         return None;
     }
-    let own_id = cx.config.member_id;
+    let own_id = cx.settings.member_id;
     let other_voters = || {
         let ids = cluster.voters().map(|voter| MemberId(voter.id));
         ids.filter(|id| *id != own_id)

@@ -26,7 +26,7 @@ fn listed_member(id: u64, has_run: bool) -> pb::Member {
 
 /// Returns the reason why a member stops.
 fn take_fatal(member: &mut Member) -> Option<String> {
-    member.take_actions().fatal
+    member.take_output().fatal
 }
 
 #[track_caller]
@@ -122,7 +122,7 @@ fn member_that_has_refused_a_learner_names_the_flag_when_it_stops() {
             commit: Some(learners),
             ..from_leader(MessageType::MsgApp)
         }]);
-        let persist = member.take_actions().persist;
+        let persist = member.take_output().persist;
         member.handle_synced(&wal.append(&persist).unwrap());
         assert_eq!(take_fatal(&mut member), None);
         deliver_member_list(&mut member, &[listed_member(OTHER, true)], true);
@@ -140,7 +140,7 @@ fn member_with_new_history_ignores_members_of_previous_history() {
     harness.member.set_new_history();
     let members = [listed_member(MEMBER, true), listed_member(OTHER, true)];
     deliver_member_list(&mut harness.member, &members, true);
-    let actions = harness.member.take_actions();
+    let actions = harness.member.take_output();
     assert_eq!(actions.fatal, None);
     let is_told = |n: &LogEvent| matches!(n, LogEvent::OtherHistory { id: OTHER, .. });
     assert!(actions.notices.iter().any(is_told));
@@ -281,7 +281,7 @@ fn append_after(index: u64, log_term: u64, term: u64) -> Message {
 fn older_copy_of_the_same_length_commits_nothing_and_stops() {
     let (mut member, mut wal) = follower();
     member.handle_messages(vec![append_after(0, 0, 2)]);
-    let persist = member.take_actions().persist;
+    let persist = member.take_output().persist;
     member.handle_synced(&wal.append(&persist).unwrap());
     let mut ticks = 0;
     deliver_one_per_tick(&mut member, &mut ticks, vec![heartbeat(LEADER, 3, 1); 9]);
@@ -299,7 +299,7 @@ fn older_copy_of_the_same_length_commits_nothing_and_stops() {
 fn one_append_with_a_damaged_term_stops_no_member() {
     let (mut member, mut wal) = follower();
     member.handle_messages(vec![append_after(0, 0, 2)]);
-    let persist = member.take_actions().persist;
+    let persist = member.take_output().persist;
     member.handle_synced(&wal.append(&persist).unwrap());
     member.handle_messages(vec![append_after(1, 1, 2)]);
     deliver_one_per_tick(&mut member, &mut 0, vec![heartbeat(LEADER, 2, 1); 9]);
@@ -339,7 +339,7 @@ fn member_stops_if_leader_contradicts_committed_entries() {
         ..from_leader(MessageType::MsgApp)
     };
     member.handle_messages(vec![append(1, 1)]);
-    let persist = member.take_actions().persist;
+    let persist = member.take_output().persist;
     member.handle_synced(&wal.append(&persist).unwrap());
     let mut ticks = 0;
     // The leader has time to find out that the loss is its own.
@@ -414,10 +414,10 @@ fn request_vote(member: &mut Member, wal: &mut Wal, log_term: u64) -> bool {
         index: Some(5),
         ..from_leader(MessageType::MsgVote)
     }]);
-    let mut actions = member.take_actions();
+    let mut actions = member.take_output();
     if !actions.persist.is_empty() {
         member.handle_synced(&wal.append(&actions.persist).unwrap());
-        actions.send.extend(member.take_actions().send);
+        actions.send.extend(member.take_output().send);
     }
     let is_vote = |m: &Message| m.r#type() == MessageType::MsgVoteResp && !m.reject();
     actions.send.iter().any(is_vote)

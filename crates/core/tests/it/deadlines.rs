@@ -1,6 +1,6 @@
 //! Tests of requests with several steps: all steps together have the time limit of one request.
 use quorate_core::{
-    Config, DowngradeAction, Error, Proposal, Request, Submission, SubmitResult, Token,
+    DowngradeAction, Error, Proposal, Request, Settings, Submission, SubmitResult, Token,
     request_timeout_ms,
 };
 use quorate_proto::membershippb::ClusterVersionSetRequest;
@@ -36,7 +36,7 @@ fn put_until_quota_is_exceeded(harness: &mut Harness) -> Token {
 }
 
 fn member_with_small_quota() -> Harness {
-    let mut harness = Harness::with(Config {
+    let mut harness = Harness::with(Settings {
         quota_bytes: 30_000,
         ..config()
     });

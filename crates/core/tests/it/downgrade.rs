@@ -6,7 +6,7 @@ use prost::Message as _;
 use quorate_auth::Identity;
 use quorate_backend::Backend;
 use quorate_core::{
-    Config, Member, MemberChange, Proposal, RecoveredLog, Request, Submission, Token,
+    Member, MemberChange, Proposal, RecoveredLog, Request, Settings, Submission, Token,
 };
 use quorate_disk::{CrashPolicy, Disk};
 use quorate_proto::etcdserverpb as pb;
@@ -17,8 +17,8 @@ use quorate_wal::Wal;
 use crate::harness::{DATABASE, Harness, MEMBER, config, restore};
 
 /// Settings with which snapshots are saved only when forced.
-fn config_with_rare_snapshots() -> Config {
-    Config {
+fn config_with_rare_snapshots() -> Settings {
+    Settings {
         snapshot_count: 100_000,
         ..config()
     }
@@ -156,7 +156,7 @@ fn completed_downgrade_is_cleared_at_next_periodic_check() {
         let target = |harness: &Harness| harness.member.status().downgrade_target();
         assert_eq!(target(&harness).as_deref(), Some("3.6.0"));
         // The server is replaced by one of the previous version.
-        let older = Config {
+        let older = Settings {
             cluster_version: "3.6.0".to_owned(),
             downgrade_check_ms: check_ms,
             ..config_with_rare_snapshots()
@@ -195,13 +195,13 @@ fn member_that_fails_at_start_reports_applied_and_commit_index() {
             ..ConfState::default()
         },
     };
-    let older = Config {
+    let older = Settings {
         cluster_version: "3.6.0".to_owned(),
         ..config_with_rare_snapshots()
     };
     let logger = slog::Logger::root(slog::Discard, slog::o!());
-    let mut member = Member::new(older, log, restore(&backend), &logger, 0).unwrap();
-    let why = member.take_actions().fatal.unwrap();
+    let mut member = Member::start(older, log, restore(&backend), &logger, 0).unwrap();
+    let why = member.take_output().fatal.unwrap();
     assert!(why.contains("3.6.0"), "{why}");
     let view = member.status();
     assert!(view.applied() > 0 && view.applied() <= applied);

@@ -1,6 +1,6 @@
 //! Tests of members that the cluster has twice.
 use quorate_core::{
-    ChangeError, Config, Error, LogEvent, MemberChange, Request, Submission, SubmitResult, Token,
+    ChangeError, Error, LogEvent, MemberChange, Request, Settings, Submission, SubmitResult, Token,
 };
 use quorate_proto::MemberId;
 use quorate_proto::membershippb::{Attributes, ClusterMemberAttrSetRequest};
@@ -19,7 +19,7 @@ fn propose_change(harness: &mut Harness, change: MemberChange) -> (bool, Vec<u64
         change,
     };
     harness.member.handle_submissions(vec![change]);
-    let actions = harness.member.take_actions();
+    let actions = harness.member.take_output();
     let is_refused = actions.replies.iter().any(|(_, outcome)| {
         matches!(
             outcome,
@@ -79,7 +79,7 @@ fn duplicate_peer_url_in_other_spelling_is_rejected_before_proposal() {
 
 /// Lets a member publish itself in a cluster with another published one. Returns its log events.
 fn publish(name: &str, url: &str) -> Vec<LogEvent> {
-    let mut harness = Harness::with(Config {
+    let mut harness = Harness::with(Settings {
         name: name.to_owned(),
         client_urls: vec![url.to_owned()],
         ..config()

@@ -3,7 +3,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use quorate_backend::Backend;
-use quorate_core::{Config, Member, RecoveredLog};
+use quorate_core::{Member, RecoveredLog, Settings};
 use quorate_disk::{Disk, SimDisk};
 use quorate_proto::MemberId;
 use quorate_proto::raftpb::{ConfState, Message, MessageType};
@@ -17,7 +17,7 @@ const OTHERS: [u64; 2] = [2, 3];
 type LinksUp = (usize, u64);
 
 /// Returns the ticks at which a member sends pre-vote requests. The others always reject them.
-fn pre_vote_ticks_with(config: Config, links_up: Option<LinksUp>) -> Vec<u64> {
+fn pre_vote_ticks_with(config: Settings, links_up: Option<LinksUp>) -> Vec<u64> {
     let tick_ms = config.tick_ms;
     let disk: Arc<dyn Disk> = Arc::new(SimDisk::new(1));
     disk.create_dir_all(Path::new("/d")).unwrap();
@@ -37,7 +37,7 @@ fn pre_vote_ticks_with(config: Config, links_up: Option<LinksUp>) -> Vec<u64> {
         },
     };
     let logger = slog::Logger::root(slog::Discard, slog::o!());
-    let mut member = Member::new(config, log, restore(&backend), &logger, 0).unwrap();
+    let mut member = Member::start(config, log, restore(&backend), &logger, 0).unwrap();
     let mut ticks = Vec::new();
     for tick in 1..2_000 {
         if let Some((count, at)) = links_up
@@ -47,7 +47,7 @@ fn pre_vote_ticks_with(config: Config, links_up: Option<LinksUp>) -> Vec<u64> {
             member.set_active_peers(up.into_iter().take(count).collect());
         }
         member.handle_tick(tick * tick_ms);
-        let sent = member.take_actions().send;
+        let sent = member.take_output().send;
         let asks = |m: &Message| m.r#type() == MessageType::MsgPreVote;
         if !sent.iter().any(asks) {
             continue;
@@ -67,7 +67,7 @@ fn pre_vote_ticks_with(config: Config, links_up: Option<LinksUp>) -> Vec<u64> {
 }
 
 fn pre_vote_ticks(seed: u64) -> Vec<u64> {
-    pre_vote_ticks_with(Config { seed, ..config() }, None)
+    pre_vote_ticks_with(Settings { seed, ..config() }, None)
 }
 
 /// Raft draws a new timeout after each failed pre-vote, from a generator without a seed.
@@ -87,7 +87,7 @@ fn election_timeouts_are_derived_from_seed() {
 #[test]
 fn first_election_is_earlier_if_quorum_is_connected_in_time() {
     for seed in 0..test_size::pick(2, 20) {
-        let config = Config { seed, ..config() };
+        let config = Settings { seed, ..config() };
         let ticks = config.election_ticks as u64 - 2;
         let usual = pre_vote_ticks_with(config.clone(), None);
         let advanced = pre_vote_ticks_with(config.clone(), Some((2, 1)));
@@ -96,7 +96,7 @@ fn first_election_is_earlier_if_quorum_is_connected_in_time() {
         // With one connection, there is no quorum. After five seconds, the member no longer waits for connections.
         assert_eq!(pre_vote_ticks_with(config.clone(), Some((1, 1))), usual);
         assert_eq!(pre_vote_ticks_with(config.clone(), Some((2, 51))), usual);
-        let config = Config {
+        let config = Settings {
             initial_election_tick_advance: false,
             ..config
         };
@@ -107,7 +107,7 @@ fn first_election_is_earlier_if_quorum_is_connected_in_time() {
 /// Source: etcd v3.7.1 server/etcdserver/server.go adjustTicks, which reads the setting only if there are other members.
 #[test]
 fn single_member_starts_election_at_once() {
-    let config = Config {
+    let config = Settings {
         initial_election_tick_advance: false,
         ..config()
     };

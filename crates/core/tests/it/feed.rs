@@ -43,7 +43,7 @@ impl Feed {
     fn read(&mut self, member: &mut Member) -> Result<Vec<CommittedEntry>, FeedError> {
         member.request_feed(self.id, self.next);
         let mut output = member.take_output();
-        self.released = output.actions.release_log.or(self.released);
+        self.released = output.release_log.or(self.released);
         let Some((id, reply)) = output.feed_replies.pop() else {
             return Ok(Vec::new());
         };
@@ -66,7 +66,7 @@ impl Feed {
 
 fn serving() -> Harness {
     let mut config = config();
-    config.bounds.trim_entries = 1;
+    config.thresholds.trim_entries = 1;
     let mut harness = Harness::with(config);
     harness.run_ms(3_000);
     harness
@@ -409,10 +409,10 @@ fn feeds_are_limited_in_number_and_end_with_their_member() {
 /// Passes a message to a follower, and writes what follows from it to its log.
 fn step(member: &mut Member, wal: &mut Wal, message: raftpb::Message) {
     member.handle_messages(vec![message]);
-    let mut actions = member.take_actions();
+    let mut actions = member.take_output();
     for snapshot in actions.save_snapshots {
         member.handle_snapshot_saved(snapshot.index, snapshot.term);
-        actions.persist.extend(member.take_actions().persist);
+        actions.persist.extend(member.take_output().persist);
     }
     member.handle_synced(&wal.append(&actions.persist).unwrap());
 }
@@ -473,7 +473,7 @@ fn a_follower_hands_out_no_entry_that_may_be_overwritten_or_that_a_snapshot_skip
         ..from_leader(MessageType::MsgSnap)
     };
     step(&mut member, &mut wal, message);
-    assert!(member.take_actions().install.is_some() && terms(&mut member).is_empty());
+    assert!(member.take_output().install.is_some() && terms(&mut member).is_empty());
     let backend = Backend::open(
         Arc::new(SimDisk::new(3)),
         Path::new("/db"),

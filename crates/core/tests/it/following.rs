@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_backend::Backend;
-use quorate_core::{Config, Member, MemberOptions, RecoveredLog, Submission, SubmitResult, Token};
+use quorate_core::{Member, RecoveredLog, Settings, Submission, SubmitResult, Token};
 use quorate_disk::{Disk, SimDisk};
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
@@ -23,34 +23,25 @@ pub(crate) fn follower() -> (Member, Wal) {
     follower_with(config())
 }
 
-pub(crate) fn follower_with(config: Config) -> (Member, Wal) {
+pub(crate) fn follower_with(config: Settings) -> (Member, Wal) {
     follower_with_entries(config, Vec::new())
 }
 
 /// Creates a follower that starts with these entries of term 1.
 pub(crate) fn follower_with_entries(
-    config: Config,
-    entries: Vec<quorate_wal::Entry>,
-) -> (Member, Wal) {
-    follower_with_options(config, MemberOptions::default(), entries)
-}
-
-pub(crate) fn follower_with_options(
-    config: Config,
-    options: MemberOptions,
+    config: Settings,
     entries: Vec<quorate_wal::Entry>,
 ) -> (Member, Wal) {
     let conf_state = ConfState {
         voters: vec![MEMBER, LEADER, 3],
         ..ConfState::default()
     };
-    member_of(conf_state, config, options, entries)
+    member_of(conf_state, config, entries)
 }
 
 fn member_of(
     conf_state: ConfState,
-    config: Config,
-    features: MemberOptions,
+    config: Settings,
     entries: Vec<quorate_wal::Entry>,
 ) -> (Member, Wal) {
     let disk: Arc<dyn Disk> = Arc::new(SimDisk::new(1));
@@ -80,8 +71,7 @@ fn member_of(
         conf_state,
     };
     let logger = slog::Logger::root(slog::Discard, slog::o!());
-    let member =
-        Member::with_options(config, features, log, restore(&backend), &logger, 0).unwrap();
+    let member = Member::start(config, log, restore(&backend), &logger, 0).unwrap();
     (member, wal)
 }
 
@@ -102,7 +92,7 @@ fn learner_forgets_a_silent_leader_and_follows_it_again() {
         learners: vec![MEMBER],
         ..ConfState::default()
     };
-    let (mut member, _) = member_of(conf_state, config(), MemberOptions::default(), Vec::new());
+    let (mut member, _) = member_of(conf_state, config(), Vec::new());
     let tick_ms = config().tick_ms;
     let timeout_ticks = config().election_ticks;
     let mut now_ms = 0;
@@ -196,7 +186,7 @@ fn read_during_batch(second: Vec<u8>) -> (Vec<(Token, SubmitResult)>, Option<Str
     let (mut member, mut wal) = follower();
     member.handle_messages(vec![from_leader(MessageType::MsgHeartbeat)]);
     member.handle_submissions(vec![Submission::ReadIndex { token: Token(5) }]);
-    let sent = member.take_actions().send;
+    let sent = member.take_output().send;
     let request = sent
         .iter()
         .find(|m| m.r#type() == MessageType::MsgReadIndex);
@@ -214,10 +204,10 @@ fn read_during_batch(second: Vec<u8>) -> (Vec<(Token, SubmitResult)>, Option<Str
             ..from_leader(MessageType::MsgApp)
         },
     ]);
-    let actions = member.take_actions();
+    let actions = member.take_output();
     assert!(actions.replies.is_empty(), "nothing is stored");
     member.handle_synced(&wal.append(&actions.persist).unwrap());
-    let actions = member.take_actions();
+    let actions = member.take_output();
     (actions.replies, actions.fatal)
 }
 
@@ -228,7 +218,7 @@ fn read_index_of_an_earlier_term_is_dropped() {
         let (mut member, _wal) = follower();
         member.handle_messages(vec![from_leader(MessageType::MsgHeartbeat)]);
         member.handle_submissions(vec![Submission::ReadIndex { token: Token(5) }]);
-        let sent = member.take_actions().send;
+        let sent = member.take_output().send;
         let request = sent
             .iter()
             .find(|m| m.r#type() == MessageType::MsgReadIndex);
@@ -244,7 +234,7 @@ fn read_index_of_an_earlier_term_is_dropped() {
                 ..from_leader(MessageType::MsgReadIndexResp)
             },
         ]);
-        assert_eq!(member.take_actions().replies.len(), replies);
+        assert_eq!(member.take_output().replies.len(), replies);
     }
 }
 
@@ -283,15 +273,15 @@ fn accepted_snapshot_image_is_kept_when_duplicate_is_rejected() {
         ..from_leader(MessageType::MsgSnap)
     }]);
     member.handle_snapshot_rejected(9);
-    assert!(member.take_actions().unused_images.is_empty());
+    assert!(member.take_output().unused_images.is_empty());
     member.handle_snapshot_rejected(8);
-    assert_eq!(member.take_actions().unused_images, [8]);
+    assert_eq!(member.take_output().unused_images, [8]);
 }
 
 #[test]
 fn member_publishes_itself_at_the_first_heartbeat() {
     let (mut member, _) = follower();
     member.handle_messages(vec![from_leader(MessageType::MsgHeartbeat)]);
-    let sent = member.take_actions().send;
+    let sent = member.take_output().send;
     assert!(sent.iter().any(|m| m.r#type() == MessageType::MsgProp));
 }

@@ -6,9 +6,9 @@ use prost::Message as _;
 use quorate_auth::TokenProvider;
 use quorate_backend::{Backend, Table};
 use quorate_core::{
-    Actions, Alarms, ApplyResult, Bounds, CONF_STATE_KEY, Cluster, ClusterMember, Config, LogEvent,
-    Member, MemberOptions, Proposal, RecoveredLog, Request, Stores, Submission, SubmitResult,
-    Token,
+    Alarms, ApplyResult, CONF_STATE_KEY, Cluster, ClusterMember, FeedError, FeedId, FeedReply,
+    ListJob, LogEvent, LongWriteJob, Member, Output, Proposal, RecoveredLog, Request, Settings,
+    Stores, Submission, SubmitResult, Token,
 };
 use quorate_disk::{CrashPolicy, Disk, SimDisk};
 use quorate_proto::etcdserverpb as pb;
@@ -37,16 +37,19 @@ pub(crate) struct Harness {
     pub(crate) install: Option<u64>,
     pub(crate) unused_images: Vec<u64>,
     pub(crate) notices: Vec<LogEvent>,
+    /// Work that the tests do themselves.
+    pub(crate) long_write: Option<LongWriteJob>,
+    pub(crate) list_job: Option<ListJob>,
+    pub(crate) introductions: Vec<MemberId>,
+    pub(crate) feed_replies: Vec<(FeedId, Result<FeedReply, FeedError>)>,
     /// True if compactions are started and never run.
     pub(crate) drops_compactions: bool,
     pub(crate) finished_compactions: usize,
     next_token: u64,
 }
 
-pub(crate) fn config() -> Config {
-    Config {
-        member_id: MemberId(MEMBER),
-        cluster_id: ClusterId(7),
+pub(crate) fn config() -> Settings {
+    Settings {
         name: "m".to_owned(),
         client_urls: vec!["http://c:1".to_owned()],
         tick_ms: TICK_MS,
@@ -62,12 +65,11 @@ pub(crate) fn config() -> Config {
         lease_checkpoint: false,
         auto_compaction: quorate_core::AutoCompaction::Off,
         seed: 1,
-        start_unix_ms: 1_000,
         batch_bytes: 1 << 16,
         downgrade_check_ms: 5_000,
         strict_reconfig_check: true,
         cluster_version: "3.7.0".to_owned(),
-        bounds: Bounds::default(),
+        ..Settings::new(MemberId(MEMBER), ClusterId(7), 1_000)
     }
 }
 
@@ -117,12 +119,12 @@ impl Harness {
         harness
     }
 
-    pub(crate) fn with(config: Config) -> Self {
+    pub(crate) fn with(config: Settings) -> Self {
         Self::in_term(config, 1)
     }
 
     /// Creates a cluster with one member, whose first entry has this term.
-    pub(crate) fn in_term(config: Config, term: u64) -> Self {
+    pub(crate) fn in_term(config: Settings, term: u64) -> Self {
         let disk = SimDisk::new(1);
         let shared: Arc<dyn Disk> = Arc::new(disk.clone());
         shared.create_dir_all(Path::new("/d")).unwrap();
@@ -165,13 +167,12 @@ impl Harness {
         };
         let _synced = wal.append(&[batch]).unwrap();
         drop(wal);
-        Self::open(disk, config, MemberOptions::default(), 0, restore)
+        Self::open(disk, config, 0, restore)
     }
 
     fn open(
         disk: SimDisk,
-        config: Config,
-        features: MemberOptions,
+        config: Settings,
         now_ms: u64,
         restore: impl FnOnce(&Backend) -> Stores,
     ) -> Self {
@@ -214,9 +215,7 @@ impl Harness {
             );
         }
         let logger = slog::Logger::root(slog::Discard, slog::o!());
-        let member =
-            Member::with_options(config, features, log, restore(&backend), &logger, now_ms)
-                .unwrap();
+        let member = Member::start(config, log, restore(&backend), &logger, now_ms).unwrap();
         let mut harness = Self {
             disk,
             member,
@@ -230,6 +229,10 @@ impl Harness {
             install: None,
             unused_images: Vec::new(),
             notices: Vec::new(),
+            long_write: None,
+            list_job: None,
+            introductions: Vec::new(),
+            feed_replies: Vec::new(),
             drops_compactions: false,
             finished_compactions: 0,
             next_token: 1,
@@ -239,28 +242,28 @@ impl Harness {
     }
 
     /// Stops the member and its machine, and restarts it with the data that the crash left on the disk.
-    pub(crate) fn crash(self, policy: &CrashPolicy, config: Config) -> Self {
+    pub(crate) fn crash(self, policy: &CrashPolicy, config: Settings) -> Self {
         let disk = self.disk.crash(policy);
-        Self::open(disk, config, MemberOptions::default(), self.now_ms, restore)
+        Self::open(disk, config, self.now_ms, restore)
     }
 
     /// Restarts the member with these options.
-    pub(crate) fn restart_with(self, options: MemberOptions) -> Self {
+    pub(crate) fn restart_with(self, options: Settings) -> Self {
         let disk = self.disk.crash(&CrashPolicy::KeepAll);
-        Self::open(disk, config(), options, self.now_ms, restore)
+        Self::open(disk, options, self.now_ms, restore)
     }
 
     /// Starts a copy of the member that has no token provider.
-    pub(crate) fn copy_without_tokens(&self, config: Config) -> Self {
+    pub(crate) fn copy_without_tokens(&self, config: Settings) -> Self {
         let disk = self.disk.crash(&CrashPolicy::KeepAll);
         let restore = |backend: &Backend| restore_with(backend, TokenProvider::Noop);
-        Self::open(disk, config, MemberOptions::default(), self.now_ms, restore)
+        Self::open(disk, config, self.now_ms, restore)
     }
 
     /// Executes the member's actions, except the writes of the log.
     pub(crate) fn run_actions(&mut self) {
         loop {
-            let Actions {
+            let Output {
                 persist,
                 replies,
                 flush,
@@ -272,13 +275,21 @@ impl Harness {
                 ready,
                 fatal,
                 notices,
+                long_write,
+                list_job,
+                introductions,
+                feed_replies,
                 ..
-            } = self.member.take_actions();
+            } = self.member.take_output();
             assert_eq!(fatal, None);
             self.unsynced.extend(persist);
             self.replies.extend(replies);
             self.ready |= ready;
             self.notices.extend(notices);
+            self.long_write = long_write.or(self.long_write.take());
+            self.list_job = list_job.or(self.list_job.take());
+            self.introductions.extend(introductions);
+            self.feed_replies.extend(feed_replies);
             self.install = install.map(|install| install.index).or(self.install);
             self.unused_images.extend(unused_images);
             self.released = release_log.unwrap_or(self.released);
@@ -310,6 +321,18 @@ impl Harness {
                 return;
             }
         }
+    }
+
+    /// Returns the next long list to build.
+    pub(crate) fn take_list_job(&mut self) -> Option<ListJob> {
+        self.run_actions();
+        self.list_job.take()
+    }
+
+    /// Returns the peers that the member wants to ask for their lineage summaries.
+    pub(crate) fn take_introductions(&mut self) -> Vec<MemberId> {
+        self.run_actions();
+        std::mem::take(&mut self.introductions)
     }
 
     /// Writes and syncs the pending batches, and reports them to the member. Executes none of its actions.

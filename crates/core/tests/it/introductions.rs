@@ -1,8 +1,7 @@
 //! Tests of the lineage summaries that members exchange before their messages.
 use prost::Message as _;
 use quorate_core::{
-    Cluster, ClusterMember, FailureKind, Introduction, Lineage, LineageSummary, Member,
-    MemberOptions,
+    Cluster, ClusterMember, FailureKind, Introduction, Lineage, LineageSummary, Member, Settings,
 };
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
@@ -10,7 +9,7 @@ use quorate_proto::raftpb::{
     ConfChange, ConfState, Entry, EntryType, Message, MessageType, Snapshot, SnapshotMetadata,
 };
 
-use crate::following::{LEADER, follower_with_options, from_leader};
+use crate::following::{LEADER, follower_with, follower_with_entries, from_leader};
 use crate::harness::{Harness, MEMBER, config};
 use crate::leading::{LeaderHarness, OTHER};
 
@@ -21,10 +20,10 @@ fn history(branch: u64, is_blank: bool) -> Lineage {
     serde_json::from_str(&text).unwrap()
 }
 
-fn options_with(history: Lineage) -> MemberOptions {
-    MemberOptions {
+fn options_with(history: Lineage) -> Settings {
+    Settings {
         history: Some(history),
-        ..MemberOptions::default()
+        ..config()
     }
 }
 
@@ -33,8 +32,8 @@ fn stranger(history: Lineage) -> Member {
     stranger_with(options_with(history))
 }
 
-fn stranger_with(options: MemberOptions) -> Member {
-    let (mut member, _) = follower_with_options(config(), options, Vec::new());
+fn stranger_with(options: Settings) -> Member {
+    let (mut member, _) = follower_with(options);
     member.set_active_peers([(MemberId(LEADER), 0)].into());
     assert!(!responds(&mut member));
     assert_eq!(member.take_output().introductions, [MemberId(LEADER)]);
@@ -58,7 +57,7 @@ fn follower_that_lists_the_leader(history: Lineage) -> Member {
         kind: EntryType::EntryConfChange as u8,
         data: change.encode_to_vec().into(),
     };
-    let (mut member, _) = follower_with_options(config(), options_with(history), vec![entry]);
+    let (mut member, _) = follower_with_entries(options_with(history), vec![entry]);
     assert!(!responds(&mut member));
     member.handle_introduction(MemberId(LEADER), Introduction::Untold);
     member.handle_messages(vec![Message {
@@ -71,7 +70,7 @@ fn follower_that_lists_the_leader(history: Lineage) -> Member {
 
 fn responds(member: &mut Member) -> bool {
     member.handle_messages(vec![from_leader(MessageType::MsgHeartbeat)]);
-    !member.take_actions().send.is_empty()
+    !member.take_output().send.is_empty()
 }
 
 fn hear(member: &mut Member, history: Lineage) {
@@ -131,7 +130,7 @@ fn entries_after_a_snapshot_that_is_being_installed_begin_no_branch() {
         }],
         ..in_term_2(MessageType::MsgApp)
     }]);
-    member.take_actions();
+    member.take_output();
 
     let branches =
         r#"[{"id":1,"term":1,"first":1,"last":1},{"id":2,"term":2,"first":2,"last":10}]"#;
@@ -143,7 +142,7 @@ fn entries_after_a_snapshot_that_is_being_installed_begin_no_branch() {
 #[test]
 fn leader_sends_a_heartbeat_to_a_peer_that_introduces_itself() {
     let options = options_with(history(1, false));
-    let (mut member, wal) = follower_with_options(config(), options, Vec::new());
+    let (mut member, wal) = follower_with(options);
     let mut summary = LineageSummary {
         cluster_id: config().cluster_id.0,
         member_id: OTHER,
@@ -171,7 +170,7 @@ fn leader_sends_a_heartbeat_to_a_peer_that_introduces_itself() {
 #[test]
 fn first_write_does_not_cost_a_slow_follower_its_proposal() {
     let options = options_with(Lineage::default());
-    let (mut member, wal) = follower_with_options(config(), options, Vec::new());
+    let (mut member, wal) = follower_with(options);
     for member_id in [LEADER, OTHER] {
         member.handle_history_summary(&LineageSummary {
             cluster_id: config().cluster_id.0,
@@ -238,18 +237,18 @@ fn peer_without_a_connection_is_asked_again_after_an_election_timeout() {
     harness.run_ms(1_000);
     let own = harness.member.status().members();
     assert_eq!(own.len(), 1, "a member that joins asks in any case");
-    let mut harness = harness.restart_with(MemberOptions {
+    let mut harness = harness.restart_with(Settings {
         remotes: vec![listed],
         ..options_with(history(1, false))
     });
     let half_ms = config().tick_ms * config().election_ticks as u64 / 2;
     for _ in 0..3 {
-        assert_eq!(harness.member.take_output().introductions, [peer]);
+        assert_eq!(harness.take_introductions(), [peer]);
         harness
             .member
             .handle_introduction(peer, Introduction::Failed);
         harness.run_ms(half_ms);
-        assert_eq!(harness.member.take_output().introductions, []);
+        assert_eq!(harness.take_introductions(), []);
         harness.run_ms(half_ms);
     }
 }
@@ -324,7 +323,7 @@ fn member_believes_no_stranger_that_has_removed_it() {
 #[test]
 fn member_that_expects_a_leader_stops_unless_it_has_had_one() {
     for (has_leader, failure) in [(true, None), (false, Some(FailureKind::NoLeader))] {
-        let mut member = stranger_with(MemberOptions {
+        let mut member = stranger_with(Settings {
             leader_within_ms: Some(1_000),
             ..options_with(history(1, false))
         });
@@ -353,7 +352,7 @@ fn fall_short(member: &mut Member) -> (Option<FailureKind>, String) {
             ..from_leader(MessageType::MsgHeartbeat)
         }]);
     }
-    let why = member.take_actions().fatal.expect("it stops");
+    let why = member.take_output().fatal.expect("it stops");
     (member.failure_kind(), why)
 }
 
@@ -438,14 +437,13 @@ fn history_of_the_leader_is_adopted_only_after_its_entries_fit() {
         (append(7, 1), FailureKind::Contradicted),
         (append(0, 2), FailureKind::DataLost),
     ] {
-        let (mut member, mut wal) =
-            follower_with_options(config(), options_with(migrated()), Vec::new());
+        let (mut member, mut wal) = follower_with(options_with(migrated()));
         let mut leader = history(2, false);
         leader.skip_to(8, 1);
         assert!(!responds(&mut member));
         hear(&mut member, leader.clone());
         member.handle_messages(vec![message]);
-        let persist = member.take_actions().persist;
+        let persist = member.take_output().persist;
         member.handle_synced(&wal.append(&persist).unwrap());
         hear(&mut member, leader);
         assert_eq!(fall_short(&mut member).0, Some(kind));

@@ -2,7 +2,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_backend::Table;
-use quorate_core::{Bounds, CONF_STATE_KEY, Config, Proposal, Submission, Token};
+use quorate_core::{CONF_STATE_KEY, Proposal, Settings, Submission, Thresholds, Token};
 use quorate_proto::raftpb::{ConfChange, ConfChangeType, Entry, EntryType, Message, MessageType};
 
 use crate::following::LEADER as AWAY;
@@ -95,12 +95,12 @@ fn conf_state(leading: &LeaderHarness) -> Bytes {
 /// This member's driver reads nothing from the WAL.
 #[test]
 fn log_for_absent_follower_may_grow_to_the_memory_limit() {
-    let mut leading = LeaderHarness::elected_with(Config {
+    let mut leading = LeaderHarness::elected_with(Settings {
         catchup_entries: 5_000,
-        bounds: Bounds {
+        thresholds: Thresholds {
             catchup_bytes: VALUE_BYTES,
             held_bytes: 40 * VALUE_BYTES,
-            ..Bounds::default()
+            ..Thresholds::default()
         },
         ..config()
     });
@@ -115,13 +115,13 @@ fn log_for_absent_follower_may_grow_to_the_memory_limit() {
 
 /// Returns the kind of the message that a follower gets which took all entries until `count` writes ago.
 fn sent_to_slow_follower(count: usize) -> MessageType {
-    let mut leading = LeaderHarness::elected_with(Config {
+    let mut leading = LeaderHarness::elected_with(Settings {
         catchup_entries: 5_000,
-        bounds: Bounds {
+        thresholds: Thresholds {
             catchup_bytes: VALUE_BYTES,
             held_bytes: 40 * VALUE_BYTES,
             inflight_messages: 2,
-            ..Bounds::default()
+            ..Thresholds::default()
         },
         ..config()
     });
@@ -147,10 +147,10 @@ fn slow_follower_gets_entries_until_they_exceed_the_memory_limit() {
 /// Members of etcd before 3.7 crash without this data, at every start.
 #[test]
 fn snapshot_contains_member_list_for_older_etcd_members() {
-    let mut leading = LeaderHarness::elected_with(Config {
-        bounds: Bounds {
+    let mut leading = LeaderHarness::elected_with(Settings {
+        thresholds: Thresholds {
             trim_entries: 1,
-            ..Bounds::default()
+            ..Thresholds::default()
         },
         ..config()
     });

@@ -69,12 +69,12 @@ fn start_handles_the_configuration_once_per_batch_and_not_per_member() {
     };
     let switches = Arc::new(AtomicUsize::new(0));
     let logger = slog::Logger::root(SwitchCounter(Arc::clone(&switches)), slog::o!());
-    let mut member = Member::new(config(), log, restore(&backend), &logger, 0).unwrap();
+    let mut member = Member::start(config(), log, restore(&backend), &logger, 0).unwrap();
     member.handle_tick(100);
     assert_eq!(member.status().members().len() as u64, MEMBERS);
     let switches = switches.load(Ordering::Relaxed);
     assert!((1..10).contains(&switches), "{switches} switches of raft");
-    let notices = member.take_actions().notices;
+    let notices = member.take_output().notices;
     let is_stored = |n: &&LogEvent| matches!(n, LogEvent::ConfigurationChanged { .. });
     let stored = notices.iter().filter(is_stored).count();
     assert!((1..10).contains(&stored), "{stored} stored configurations");

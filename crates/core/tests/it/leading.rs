@@ -1,6 +1,6 @@
 //! Tests of a leader whose followers are simulated with handwritten messages.
 use bytes::Bytes;
-use quorate_core::{Config, Member, Proposal, Submission, SubmitResult, Token};
+use quorate_core::{Member, Proposal, Settings, Submission, SubmitResult, Token};
 use quorate_proto::raftpb::{Entry, Message, MessageType};
 use quorate_wal::{Batch, Wal};
 
@@ -24,7 +24,7 @@ impl LeaderHarness {
         Self::elected_with(config())
     }
 
-    pub(crate) fn elected_with(config: Config) -> Self {
+    pub(crate) fn elected_with(config: Settings) -> Self {
         Self::elect(follower_with(config))
     }
 
@@ -78,7 +78,7 @@ impl LeaderHarness {
 
     /// Returns the messages that the member sends before its log is written.
     pub(crate) fn take_sent_before_sync(&mut self) -> Vec<Message> {
-        let actions = self.member.take_actions();
+        let actions = self.member.take_output();
         assert_eq!(actions.fatal, None);
         self.unwritten.extend(actions.persist);
         self.replies.extend(actions.replies);

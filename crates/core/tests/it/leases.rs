@@ -1,5 +1,5 @@
 //! Tests of replicated lease TTLs, and of events that must not restart them.
-use quorate_core::{Config, Error, MemberChange, Request, Submission, SubmitResult, Token};
+use quorate_core::{Error, MemberChange, Request, Settings, Submission, SubmitResult, Token};
 use quorate_disk::CrashPolicy;
 use quorate_proto::{LeaseId, etcdserverpb as pb};
 
@@ -7,8 +7,8 @@ use crate::harness::{CHECKPOINT_MS, Harness, config, put};
 
 const ID: LeaseId = LeaseId(5);
 
-fn config_with_checkpoints() -> Config {
-    Config {
+fn config_with_checkpoints() -> Settings {
+    Settings {
         lease_checkpoint: true,
         strict_reconfig_check: false,
         ..config()
@@ -164,9 +164,12 @@ fn batches_of_revocations_grow_while_the_log_is_slow() {
 #[test]
 fn long_lists_are_built_by_jobs_from_the_state_at_their_request() {
     const COUNT: i64 = 2_100;
-    let mut harness = Harness::new();
+    let mut harness = Harness::with(Settings {
+        has_list_jobs: true,
+        ..config()
+    });
     harness.run_ms(1_000);
-    assert!(harness.member.take_list_job().is_none());
+    assert!(harness.take_list_job().is_none());
     let key = |id| format!("k{}", COUNT - id);
     for id in 1..=COUNT {
         harness.submit(Request::LeaseGrant(pb::LeaseGrantRequest { id, ttl: 60 }));
@@ -190,11 +193,8 @@ fn long_lists_are_built_by_jobs_from_the_state_at_their_request() {
     let keys = harness.send(time_to_live(LeaseId(1)));
     harness.call(Request::LeaseRevoke(pb::LeaseRevokeRequest { id: 1 }));
     assert!(harness.reply(leases).is_none());
-    while let Some(job) = harness.member.take_list_job() {
-        assert!(
-            harness.member.take_list_job().is_none(),
-            "one runs at a time"
-        );
+    while let Some(job) = harness.take_list_job() {
+        assert!(harness.take_list_job().is_none(), "one runs at a time");
         let (token, result) = job.run();
         harness.member.handle_listed(token, result);
     }

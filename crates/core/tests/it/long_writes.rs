@@ -1,13 +1,12 @@
 //! Tests of the work budget of a turn, and of writes that continue in jobs.
 use quorate_auth::Identity;
 use quorate_core::{
-    ApplyResult, Error, LongWriteJob, MemberOptions, Proposal, Request, Submission, SubmitResult,
-    Token,
+    ApplyResult, Error, LongWriteJob, Proposal, Request, Settings, Submission, SubmitResult, Token,
 };
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::{LeaseId, authpb, etcdserverpb as pb};
 
-use crate::harness::{Harness, put};
+use crate::harness::{Harness, config, put};
 
 const LARGE_LEASE: i64 = 1;
 const OTHER_LEASE: i64 = 2;
@@ -23,10 +22,10 @@ fn member_with(keys: usize, turn_work: usize) -> Harness {
         harness.submit(put(&format!("k{number}"), "old", LARGE_LEASE));
     }
     harness.run_ms(2_000);
-    let mut harness = harness.restart_with(MemberOptions {
+    let mut harness = harness.restart_with(Settings {
         turn_work: Some(turn_work),
         has_list_jobs: true,
-        ..MemberOptions::default()
+        ..config()
     });
     harness.run_ms(1_000);
     harness
@@ -85,8 +84,8 @@ fn submit_as(harness: &mut Harness, identity: &Identity, request: Request) -> To
 /// Ends the member's turn, and returns its job.
 fn next_job(harness: &mut Harness) -> Option<LongWriteJob> {
     let output = harness.member.take_output();
-    harness.replies.extend(output.actions.replies);
-    output.long_write
+    harness.replies.extend(output.replies);
+    output.long_write.or(harness.long_write.take())
 }
 
 /// Commits the submitted requests, and runs their jobs. Returns the number of those that need a thread. Checks that a lease can be
@@ -248,7 +247,7 @@ fn keys_for_the_permission_checks_of_renewals_are_listed_within_the_budget() {
             harness.send(|token| Submission::LeaseKeys { token, id });
         }
         assert_eq!(harness.replies.len(), at_once);
-        while let Some(job) = harness.member.take_list_job() {
+        while let Some(job) = harness.take_list_job() {
             let (token, result) = job.run();
             harness.member.handle_listed(token, result);
         }

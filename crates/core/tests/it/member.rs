@@ -2,7 +2,7 @@ use std::path::Path;
 
 use quorate_backend::Revision;
 use quorate_core::{
-    ApplyResult, AuthResponse, AutoCompaction, Bounds, Error, Request, Submission, SubmitResult,
+    ApplyResult, AuthResponse, AutoCompaction, Error, Request, Submission, SubmitResult, Thresholds,
 };
 use quorate_disk::{CrashPolicy, SECTOR_BYTES};
 use quorate_proto::LeaseId;
@@ -54,10 +54,10 @@ fn faults_2_write_is_acknowledged_only_after_log_sync() {
 
 #[test]
 fn status_shows_that_log_is_near_size_limit() {
-    let mut harness = Harness::with(quorate_core::Config {
-        bounds: Bounds {
+    let mut harness = Harness::with(quorate_core::Settings {
+        thresholds: Thresholds {
             held_bytes: 40_000,
-            ..Bounds::default()
+            ..Thresholds::default()
         },
         ..config()
     });
@@ -93,7 +93,7 @@ fn member_stops_after_database_read_error_even_without_writes() {
     assert!(backend.is_unreadable(), "the file does not open again");
     harness.now_ms += 100;
     harness.member.handle_tick(harness.now_ms);
-    let fatal = harness.member.take_actions().fatal;
+    let fatal = harness.member.take_output().fatal;
     assert_eq!(fatal.unwrap(), "the database is no longer readable");
 }
 
@@ -268,7 +268,7 @@ fn renewal_of_expired_lease_waits_for_revocation_and_returns_zero() {
 
 #[test]
 fn no_space_alarm_is_raised_before_put_is_rejected() {
-    let mut harness = Harness::with(quorate_core::Config {
+    let mut harness = Harness::with(quorate_core::Settings {
         quota_bytes: 30_000,
         ..config()
     });
@@ -409,7 +409,7 @@ fn pending_requests_fail_when_member_stops() {
 #[test]
 fn history_is_compacted_automatically() {
     let auto_compaction = AutoCompaction::Periodic { period_ms: 1_000 };
-    let mut harness = Harness::with(quorate_core::Config {
+    let mut harness = Harness::with(quorate_core::Settings {
         auto_compaction,
         ..config()
     });

@@ -88,7 +88,7 @@ fn slow_and_failed_requests_are_logged_without_values() {
     });
     harness.submit(put("a", "secret", 0));
     harness.sync_pending();
-    let notices = harness.member.take_actions().notices;
+    let notices = harness.member.take_output().notices;
     let text = format!("{notices:?}");
     assert!(
         matches!(notices[..], [LogEvent::SlowApply { .. }]),
@@ -103,7 +103,7 @@ fn slow_and_failed_requests_are_logged_without_values() {
     harness.member.set_stopwatch(Stopwatch::default());
     harness.submit(Request::LeaseRevoke(pb::LeaseRevokeRequest { id: 9 }));
     harness.sync_pending();
-    let notices = harness.member.take_actions().notices;
+    let notices = harness.member.take_output().notices;
     assert!(
         matches!(&notices[..], [LogEvent::FailedApply { error, .. }] if error.contains("lease not found")),
         "{notices:?}"

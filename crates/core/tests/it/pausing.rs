@@ -2,13 +2,13 @@
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_core::{
-    Introduction, Lineage, MemberOptions, Proposal, Request, Submission, SubmitResult, Token,
+    Introduction, Lineage, Proposal, Request, Settings, Submission, SubmitResult, Token,
 };
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::{Entry, Message, MessageType};
 
-use crate::following::{follower_with_options, from_leader};
+use crate::following::{follower_with, from_leader};
 use crate::harness::{config, put};
 use crate::leading::{LeaderHarness, OTHER, heartbeat_contexts, heartbeat_response};
 
@@ -79,15 +79,15 @@ fn requests_to_leader_after_pause_are_forwarded_to_new_leader() {
 /// The paused member follows the first message of the new leader, before that one has asked for its history.
 #[test]
 fn new_leader_takes_the_writes_of_a_member_that_was_paused() {
-    let options = MemberOptions {
+    let options = Settings {
         history: Some(Lineage::default()),
         remotes: vec![pb::Member {
             id: OTHER,
             ..pb::Member::default()
         }],
-        ..MemberOptions::default()
+        ..config()
     };
-    let (mut member, wal) = follower_with_options(config(), options, Vec::new());
+    let (mut member, wal) = follower_with(options);
     member.handle_introduction(MemberId(OTHER), Introduction::Untold);
     let mut leading = LeaderHarness::elect((member, wal));
     let term = leading.member.status().term();
@@ -98,7 +98,7 @@ fn new_leader_takes_the_writes_of_a_member_that_was_paused() {
             ..from_leader(MessageType::MsgProp)
         };
         leading.member.handle_messages(vec![write]);
-        let is_appended = !leading.member.take_actions().persist.is_empty();
+        let is_appended = !leading.member.take_output().persist.is_empty();
         assert_eq!(is_appended, bound_term == term);
     }
 }

@@ -1,7 +1,9 @@
 //! Tests of the requests that a member accepts while it is busy.
 use prost::Message as _;
 use quorate_backend::FlushJob;
-use quorate_core::{Bounds, Config, Error, Proposal, Request, Submission, SubmitResult, Token};
+use quorate_core::{
+    Error, Proposal, Request, Settings, Submission, SubmitResult, Thresholds, Token,
+};
 use quorate_proto::etcdserverpb::{self as pb, CompactionRequest, LeaseRevokeRequest};
 use quorate_proto::raftpb::{Entry, Message, MessageType};
 
@@ -26,11 +28,14 @@ fn proposal_with(token: Token, request: Request) -> Submission {
 
 /// Returns true if a follower rejects the request while it has not stored `gap` committed entries.
 fn is_rejected(has_priority_requests: bool, gap: u64, request: Request) -> bool {
-    let bounds = Bounds {
+    let thresholds = Thresholds {
         apply_gap: APPLY_GAP,
-        ..Bounds::default()
+        ..Thresholds::default()
     };
-    let (mut member, _wal) = follower_with(Config { bounds, ..config() });
+    let (mut member, _wal) = follower_with(Settings {
+        thresholds,
+        ..config()
+    });
     if has_priority_requests {
         member.enable_priority_requests();
     }
@@ -46,9 +51,9 @@ fn is_rejected(has_priority_requests: bool, gap: u64, request: Request) -> bool 
         commit: Some(gap),
         ..from_leader(MessageType::MsgApp)
     }]);
-    let _unsynced = member.take_actions();
+    let _unsynced = member.take_output();
     member.handle_submissions(vec![proposal(request)]);
-    let replies = member.take_actions().replies;
+    let replies = member.take_output().replies;
     matches!(
         replies[..],
         [(Token(1), SubmitResult::Failed(Error::TooManyRequests))]
@@ -67,32 +72,32 @@ fn only_lease_revocations_are_accepted_up_to_twice_the_gap() {
 }
 
 /// Returns a member whose flush is behind, and that flush.
-fn stalled(bounds: Bounds) -> (Harness, FlushJob) {
-    let mut harness = Harness::with(Config {
+fn stalled(thresholds: Thresholds) -> (Harness, FlushJob) {
+    let mut harness = Harness::with(Settings {
         flush_bytes: 1,
         max_request_bytes: 2 << 20,
-        bounds,
+        thresholds,
         ..config()
     });
     harness.sync();
     harness.run_ms(300);
     harness.submit(put("a", &"1".repeat(1_000), 0));
     harness.sync_pending();
-    let flush = harness.member.take_actions().flush.unwrap();
+    let flush = harness.member.take_output().flush.unwrap();
     (harness, flush)
 }
 
 #[test]
 fn writes_that_wait_for_a_flush_are_limited_and_logged_in_small_batches() {
-    let (mut harness, flush) = stalled(Bounds {
+    let (mut harness, flush) = stalled(Thresholds {
         uncommitted_bytes: 16 << 20,
         proposed_bytes: 1 << 20,
-        ..Bounds::default()
+        ..Thresholds::default()
     });
     let value = "1".repeat(1 << 20);
     let puts = (100..106).map(|token| proposal_with(Token(token), put("b", &value, 0)));
     harness.member.handle_submissions(puts.collect());
-    let refused = harness.member.take_actions().replies;
+    let refused = harness.member.take_output().replies;
     let tokens: Vec<u64> = refused.iter().map(|(token, _)| token.0).collect();
     assert_eq!(tokens, [104, 105]);
     let cancel = Submission::Cancel { token: Token(101) };
@@ -100,14 +105,14 @@ fn writes_that_wait_for_a_flush_are_limited_and_logged_in_small_batches() {
 
     flush.run().unwrap();
     harness.member.handle_flushed();
-    let batches = harness.member.take_actions().persist;
+    let batches = harness.member.take_output().persist;
     let entries: Vec<usize> = batches.iter().map(|batch| batch.entries.len()).collect();
     assert_eq!(entries, [1, 1, 1]);
 }
 
 #[test]
 fn only_compactions_and_revocations_do_not_wait_while_the_flush_is_behind() {
-    let (mut harness, flush) = stalled(Bounds::default());
+    let (mut harness, flush) = stalled(Thresholds::default());
     let requests = [
         put("b", "1", 0),
         Request::Compaction(CompactionRequest::default()),
@@ -118,7 +123,7 @@ fn only_compactions_and_revocations_do_not_wait_while_the_flush_is_behind() {
         token += 1;
         let submission = proposal_with(Token(token), request);
         harness.member.handle_submissions(vec![submission]);
-        let actions = harness.member.take_actions();
+        let actions = harness.member.take_output();
         assert!(actions.replies.is_empty());
         let is_logged = !actions.persist.is_empty();
         harness.unsynced.extend(actions.persist);
@@ -145,7 +150,7 @@ fn proposal_that_is_cancelled_in_its_batch_is_not_proposed() {
 }
 
 /// Returns a configuration with which 16 MiB of unflushed data are far too much, and an entry with more than that.
-fn large_write(index: u64) -> (Config, Entry) {
+fn large_write(index: u64) -> (Settings, Entry) {
     let request = pb::InternalRaftRequest {
         put: Some(pb::PutRequest {
             key: "a".into(),
@@ -160,7 +165,7 @@ fn large_write(index: u64) -> (Config, Entry) {
         data: Some(request.encode_to_vec().into()),
         ..Entry::default()
     };
-    let config = Config {
+    let config = Settings {
         flush_bytes: 1,
         ..config()
     };
@@ -184,16 +189,16 @@ fn follower_takes_no_entries_while_its_flush_is_far_behind() {
         ..large.clone()
     });
     member.handle_messages(vec![append(large)]);
-    let synced = wal.append(&member.take_actions().persist).unwrap();
+    let synced = wal.append(&member.take_output().persist).unwrap();
     member.handle_synced(&synced);
-    let flush = member.take_actions().flush.unwrap();
+    let flush = member.take_output().flush.unwrap();
     member.handle_messages(vec![next.clone()]);
-    assert!(member.take_actions().persist.is_empty());
+    assert!(member.take_output().persist.is_empty());
 
     flush.run().unwrap();
     member.handle_flushed();
     member.handle_messages(vec![next]);
-    assert_eq!(member.take_actions().persist.len(), 1);
+    assert_eq!(member.take_output().persist.len(), 1);
 }
 
 #[test]
@@ -212,7 +217,7 @@ fn forwarded_proposals_wait_while_the_flush_is_far_behind() {
         ..Message::default()
     };
     leader.deliver(MessageType::MsgAppResp, acknowledgement);
-    let flush = leader.member.take_actions().flush.unwrap();
+    let flush = leader.member.take_output().flush.unwrap();
     leader.exchange(MessageType::MsgProp, proposal);
     assert_eq!(leader.member.status().appended(), appended);
 

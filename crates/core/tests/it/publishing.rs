@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_backend::{Backend, Table};
-use quorate_core::{CONF_STATE_KEY, ClusterMember, Config, Stores};
+use quorate_core::{CONF_STATE_KEY, ClusterMember, Settings, Stores};
 use quorate_disk::{CrashPolicy, Disk};
 use quorate_proto::raftpb::{ConfState, Message, MessageType, Snapshot, SnapshotMetadata};
 
@@ -114,7 +114,7 @@ fn member_that_stops_during_publishing_replies_to_nobody() {
     harness.tick();
     assert!(!harness.ready);
     harness.member.stop();
-    assert_eq!(harness.member.take_actions().replies.len(), 0);
+    assert_eq!(harness.member.take_output().replies.len(), 0);
 }
 
 /// Members that have lost their data must not learn from a new entry what they lack.
@@ -125,7 +125,7 @@ fn restarted_member_publishes_only_changed_attributes() {
     harness.run_ms(1_000);
     for (client_url, entries) in [("http://c:1", 1), ("http://c:2", 2), ("http://c:2", 1)] {
         let before = harness.member.stores().backend.applied().index;
-        let config = Config {
+        let config = Settings {
             client_urls: vec![client_url.to_owned()],
             ..config()
         };

@@ -1,7 +1,7 @@
 //! Tests of the warnings about the quota, and of the way out of a full database.
 use quorate_core::{
-    AutoCompaction, Config, Error, LogEvent, MemberChange, QuotaUsage, Request, Space, Submission,
-    SubmitResult,
+    AutoCompaction, Error, LogEvent, MemberChange, QuotaUsage, Request, Settings, Space,
+    Submission, SubmitResult,
 };
 use quorate_disk::CrashPolicy;
 use quorate_proto::MemberId;
@@ -14,15 +14,15 @@ const VALUE_BYTES: usize = 5_000;
 /// Time in which a member does all that it does by itself, in milliseconds.
 const SETTLE_MS: u64 = 4_000;
 
-fn small_quota() -> Config {
-    Config {
+fn small_quota() -> Settings {
+    Settings {
         quota_bytes: QUOTA_BYTES,
         strict_reconfig_check: false,
         ..config()
     }
 }
 
-fn started(config: Config) -> Harness {
+fn started(config: Settings) -> Harness {
     let mut harness = Harness::with(config);
     harness.run_ms(300);
     harness
@@ -38,7 +38,7 @@ fn fill(harness: &mut Harness, keys: usize, lease: i64) {
     assert!(is_rejected && has_alarm(harness));
 }
 
-fn full(config: Config) -> Harness {
+fn full(config: Settings) -> Harness {
     let mut harness = started(config);
     fill(&mut harness, 200, 0);
     harness
@@ -157,7 +157,7 @@ fn script_that_deletes_compacts_and_disarms_is_not_overtaken() {
 
 #[test]
 fn configured_retention_is_never_cut_short() {
-    let mut harness = full(Config {
+    let mut harness = full(Settings {
         auto_compaction: AutoCompaction::Periodic { period_ms: 60_000 },
         ..small_quota()
     });
@@ -207,7 +207,7 @@ fn alarm_ends_after_a_restart_of_a_full_member() {
 
 #[test]
 fn alarm_ends_after_a_restart_with_a_larger_quota() {
-    let larger = || Config {
+    let larger = || Settings {
         quota_bytes: 10 * QUOTA_BYTES,
         ..small_quota()
     };

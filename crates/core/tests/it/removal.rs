@@ -57,9 +57,9 @@ fn with_uncommitted_leader_removal() -> (Member, Wal) {
         commit: Some(3),
         ..from_leader(MessageType::MsgApp)
     }]);
-    let actions = member.take_actions();
+    let actions = member.take_output();
     member.handle_synced(&wal.append(&actions.persist).unwrap());
-    member.take_actions();
+    member.take_output();
     (member, wal)
 }
 
@@ -73,7 +73,7 @@ fn peer_that_lists_removed_member_is_accepted_in_new_history() {
         commit: Some(5),
         ..from_leader(MessageType::MsgHeartbeat)
     }]);
-    let actions = member.take_actions();
+    let actions = member.take_output();
     member.handle_synced(&wal.append(&actions.persist).unwrap());
     let view = member.status();
     assert!(view.is_removed(MemberId(LEADER)));
@@ -107,7 +107,7 @@ fn member_removal_is_applied_after_its_commit_index_is_durable() {
             ..from_leader(MessageType::MsgHeartbeat)
         }]);
     }
-    let actions = member.take_actions();
+    let actions = member.take_output();
     assert_eq!((view.committed(), view.applied()), (5, 3));
     assert!(!view.is_removed(MemberId(LEADER)));
     assert!(actions.peers.is_empty());
@@ -117,7 +117,7 @@ fn member_removal_is_applied_after_its_commit_index_is_durable() {
     member.handle_synced(&wal.append(&actions.persist).unwrap());
     assert_eq!(view.applied(), 5);
     assert!(view.is_removed(MemberId(LEADER)));
-    assert_eq!(member.take_actions().peers.len(), 1);
+    assert_eq!(member.take_output().peers.len(), 1);
 }
 
 /// Returns the members that get the removal of this member, in messages of this type.

@@ -1,7 +1,7 @@
 //! Tests of a member whose files are gone.
-use quorate_core::{FailureKind, Introduction, Lineage, LineageSummary, Member, MemberOptions};
+use quorate_core::{FailureKind, Introduction, Lineage, LineageSummary, Member, Settings};
 
-use crate::following::{LEADER, follower_with_options};
+use crate::following::{LEADER, follower_with};
 use crate::harness::config;
 
 /// Returns a lineage whose only branch ends at `last`.
@@ -11,12 +11,12 @@ fn lineage(last: u64) -> Lineage {
 }
 
 fn suspended_follower(rejoins: bool) -> Member {
-    let options = MemberOptions {
+    let options = Settings {
         history: Some(lineage(5)),
         rejoins,
-        ..MemberOptions::default()
+        ..config()
     };
-    let (mut member, _) = follower_with_options(config(), options, Vec::new());
+    let (mut member, _) = follower_with(options);
     member.handle_history_summary(&summary(5, true));
     member.suspend("the WAL is gone".to_owned());
     member

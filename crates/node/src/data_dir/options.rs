@@ -75,7 +75,7 @@ pub(crate) fn min_ttl_s(tick_ms: u64, election_ticks: u64) -> i64 {
 /// least `SNAPSHOT_LOG_BYTES_MIN`. The default and the log's memory budget cap it, because a start reads all these
 /// entries.
 pub(crate) fn snapshot_log_bytes(config: &Config, budgets: &MemoryBudgets) -> u64 {
-    let default_bytes = quorate_core::Bounds::default().snapshot_log_bytes;
+    let default_bytes = quorate_core::Thresholds::default().snapshot_log_bytes;
     let bytes_max = default_bytes.min(budgets.log as u64);
     match u64::try_from(config.quota_backend_bytes) {
         Ok(quota @ 1..) => (quota / 4).max(SNAPSHOT_LOG_BYTES_MIN).min(bytes_max),

@@ -1,5 +1,5 @@
 //! A running node: its start, its handles, and its stop.
-mod member_config;
+mod member_settings;
 mod metrics;
 mod peer_service;
 mod peer_startup;

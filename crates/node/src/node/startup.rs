@@ -3,7 +3,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
-use quorate_core::{Handles, Member, MemberOptions, RecoveredLog, ReplySink, Stores, backend_path};
+use quorate_core::{Handles, Member, RecoveredLog, ReplySink, Settings, Stores, backend_path};
 use quorate_net::Clock;
 use quorate_shadow::Record;
 use quorate_snap::Snapshotter;
@@ -17,7 +17,7 @@ use crate::error::{ExitReason, Failure, StartError};
 use crate::extras::insight::{RevisionLog, SharedInsight};
 use crate::extras::{self, RunningExtras};
 use crate::healing::scrub;
-use crate::node::member_config::{member_config, member_options};
+use crate::node::member_settings::member_settings;
 use crate::queue::{LocalClient, Queue, ReplyRouter};
 use crate::raft_loop::{RaftLoop, SharedRaftLoop};
 use crate::report::operator_log::OperatorLog;
@@ -38,23 +38,15 @@ pub(super) fn start<R: ReplySink + Send + 'static>(
 ) -> Result<Node, StartError> {
     let config = options.config;
     let logger = options.logger;
-    let opened = dir.opened;
-    startup_log::log_data_dir(config, logger, &opened);
-    startup_log::log_serving(config, logger, &opened);
-    let operator_log = startup_log::operator_log(config, logger, &opened);
-    let is_shadow = dir.shadow.is_some();
+    startup_log::log_data_dir(config, logger, &dir.opened);
+    startup_log::log_serving(config, logger, &dir.opened);
+    let operator_log = startup_log::operator_log(config, logger, &dir.opened);
     let clock = Clock::start();
-    let member_config = member_config(config, &options.budgets, &opened, is_shadow);
-    let member_options = member_options(
-        &*dir.disk,
-        config,
-        dir.lineage,
-        &dir.remotes,
-        dir.leader_within_ms,
-    )?;
+    let settings = member_settings(config, &options.budgets, &dir)?;
+    let opened = dir.opened;
     let log = opened.log;
     let stores = opened.stores;
-    let member = start_member(&options, member_config, member_options, log, stores, clock)?;
+    let member = start_member(&options, settings, log, stores, clock)?;
     let queue = Queue::with_message_bytes_max(options.budgets.uncommitted);
     let handles = handles_of(&member, &queue);
     let workers = Workers::new(&queue);
@@ -70,7 +62,7 @@ pub(super) fn start<R: ReplySink + Send + 'static>(
     );
     let peer_threads = PeerThreads::start(options.processors).map_err(StartError::Thread)?;
     let (insight, activity_calls) = SharedInsight::new(config, &dir.disk, dir.is_forced);
-    if let Some(lineage) = member.lineage().filter(|_| !is_shadow) {
+    if let Some(lineage) = member.lineage().filter(|_| dir.shadow.is_none()) {
         insight.note_restore(lineage);
     }
     let peers = peer_startup::start(peer_startup::StartArgs {
@@ -235,14 +227,13 @@ fn start_raft_loop<R: ReplySink + Send + 'static>(
 /// Creates the member, which applies the committed entries of its log.
 fn start_member<R>(
     options: &Options<'_, R>,
-    config: quorate_core::Config,
-    member_options: MemberOptions,
+    settings: Settings,
     log: RecoveredLog,
     stores: Stores,
     clock: Clock,
 ) -> Result<Member, StartError> {
-    let logger = RaftLogger::new_slog_logger(options.logger, config.member_id);
-    Member::with_options(config, member_options, log, stores, &logger, clock.now_ms())
+    let logger = RaftLogger::new_slog_logger(options.logger, settings.member_id);
+    Member::start(settings, log, stores, &logger, clock.now_ms())
         .map_err(|e| StartError::Raft(e.into()))
 }
 

@@ -1,4 +1,4 @@
-//! Members tell each other their lineage summaries, and each stores its own lineage. `core/src/member/introductions.rs`
+//! Members tell each other their lineage summaries, and each stores its own lineage. `core/src/parts/guard/introductions.rs`
 //! has the rules.
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};

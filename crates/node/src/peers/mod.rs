@@ -2,19 +2,19 @@
 //!
 //! A Raft message takes these steps:
 //!
-//! 1. Send messages; entry acknowledgments and votes wait for the WAL (`core/src/member/outgoing_messages.rs`; on `engine`).
+//! 1. Send messages; entry acknowledgments and votes wait for the WAL (`core/src/parts/raft_node/outgoing_messages.rs`; on `engine`).
 //! 2. Write small messages directly to the stream's socket if nothing is queued (`transport/src/stream_writer.rs`,
 //!    `transport/src/timeout_stream.rs`; on `engine`).
 //! 3. Otherwise queue them for the stream, or for POST requests if no stream is open (`transport/src/outbound`; on `peers`, or on
 //!    `peer-streams` for entries with 8 CPUs or more).
 //! 4. Receive messages up to a size limit, and queue them for the Raft loop (`transport/src/inbound`, `node/src/peers/message_handler.rs`;
 //!    on `peers`).
-//! 5. Reject messages that would crash Raft or violate a guarantee (`core/src/message_validation.rs`, `core/src/member/peer_messages.rs`;
+//! 5. Reject messages that would crash Raft or violate a guarantee (`core/src/message_validation.rs`, `core/src/parts/guard/message_checks.rs`;
 //!    on `engine`).
 //!
 //! A follower forwards writes to the leader as Raft messages, and responds after it has applied the entry locally. While there is no
-//! leader, or during a leadership transfer, writes wait for the next leader (`core/src/member/pending_proposals.rs`). Between Quorate
-//! members, a write is bound to the leader's term (`core/src/member/bound_writes.rs`).
+//! leader, or during a leadership transfer, writes wait for the next leader (`core/src/parts/proposals/pending_proposals.rs`). Between Quorate
+//! members, a write is bound to the leader's term (`core/src/parts/proposals/bound_writes.rs`).
 //!
 //! Lease renewals, TTL queries and learner promotions go to the leader as HTTP requests rather than log entries
 //! (`rpc/src/leader_client.rs`, `server/src/leader_client.rs`, `node/peer_service.rs`). Quorate members batch lease requests, with up to 32
@@ -43,7 +43,7 @@ mod versions;
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use quorate_core::{Actions, Member, PeerChange};
+use quorate_core::{Member, Output, PeerChange};
 use quorate_net::ms;
 use quorate_proto::MemberId;
 use quorate_proto::raftpb::{Message, MessageType};
@@ -80,31 +80,31 @@ pub(crate) struct PeerConnections {
 }
 
 impl PeerConnections {
-    /// Executes the actions that concern other members: changes peers, sends snapshots and other messages,
+    /// Does the work that concerns other members: changes peers, sends snapshots and other messages,
     /// and requests versions. Removed peers are dropped after the messages are sent.
-    pub(crate) fn perform(&self, actions: &mut Actions) {
-        let removed = actions.take_removed_peers();
-        for change in std::mem::take(&mut actions.peers) {
+    pub(crate) fn perform(&self, output: &mut Output) {
+        let removed = output.take_removed_peers();
+        for change in std::mem::take(&mut output.peers) {
             self.apply_peer_change(change);
         }
-        if !actions.images.is_empty() {
+        if !output.images.is_empty() {
             // `images` has the state to send for each snapshot message, in the same order.
             let is_snapshot = |message: &mut Message| message.r#type() == MessageType::MsgSnap;
-            let messages = actions.send.extract_if(.., is_snapshot);
-            for (message, source) in messages.zip(actions.images.drain(..)) {
+            let messages = output.send.extract_if(.., is_snapshot);
+            for (message, source) in messages.zip(output.images.drain(..)) {
                 let open = self.snapshot_encoder.opener(source.state);
                 self.cluster.transport.send_snapshot(message, open);
             }
         }
-        if !actions.send.is_empty() {
+        if !output.send.is_empty() {
             self.cluster
                 .transport
-                .send(std::mem::take(&mut actions.send));
+                .send(std::mem::take(&mut output.send));
         }
         for change in removed {
             self.apply_peer_change(change);
         }
-        if actions.ask_versions {
+        if output.ask_versions {
             self.cluster
                 .spawn(versions::ask(self.cluster.clone(), self.unanswered.clone()));
         }

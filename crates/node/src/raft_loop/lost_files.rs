@@ -1,4 +1,4 @@
-//! The raft loop of a member whose paths no longer lead to its files. `core/src/member/suspension.rs` lists what it still serves.
+//! The raft loop of a member whose paths no longer lead to its files. `core/src/parts/guard/suspension.rs` lists what it still serves.
 use quorate_core::{FailureKind, ReplySink};
 
 use super::RaftLoop;

@@ -1,7 +1,7 @@
 //! The raft loop: passes input to a member and executes its actions, on its own thread or on the thread that submits the input.
 //!
 //! 1. `run_once` passes a batch from the [`Queue`] to the member: submissions of the connection threads, messages of other
-//!    members, and events of the disk threads. The member turns writes into log entries (`core/src/member/replication.rs`).
+//!    members, and events of the disk threads. The member turns writes into log entries (`core/src/member/submissions.rs`).
 //! 2. `perform` in `output.rs` sends these entries to the other members, and to the log's thread. That thread appends and syncs all waiting
 //!    batches at once, and queues an [`Event::Synced`].
 //! 3. With that event and the acknowledgements, the member applies what is committed (`core/src/member/apply.rs`).

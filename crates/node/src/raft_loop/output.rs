@@ -1,5 +1,5 @@
 //! Executes the member's output: sends messages, delivers replies, and passes jobs to other threads.
-use quorate_core::{Actions, Output, ReplySink, SubmitResult, Token};
+use quorate_core::{Output, ReplySink, SubmitResult, Token};
 use quorate_wal::Synced;
 
 use super::RaftLoop;
@@ -17,27 +17,14 @@ impl<O: ReplySink> RaftLoop<O> {
         // A feed reader looks up the times of its entries, so these are recorded before it gets a reply.
         let mut undelivered = Vec::new();
         loop {
-            let Output {
-                mut actions,
-                key_index,
-                long_write,
-                list_job,
-                log_read,
-                introductions,
-                is_rejected,
-                unstored_history,
-                own_revisions,
-                skipped_revisions,
-                feed_replies,
-                missed_since_ms,
-            } = self.member.take_output();
-            if let Some(job) = list_job {
+            let mut output = self.member.take_output();
+            if let Some(job) = output.list_job.take() {
                 let _ = self.disk_threads.lists.send(job);
             }
-            if let Some(job) = log_read {
+            if let Some(job) = output.log_read.take() {
                 let _ = self.disk_threads.log_reads.send(job);
             }
-            match long_write {
+            match output.long_write.take() {
                 // A pause has no work. It only passes through the queue, so that other input is handled first.
                 Some(job) if job.is_pause() => {
                     self.queue.push(Event::LongWrite(Box::new(job.run())))
@@ -45,28 +32,36 @@ impl<O: ReplySink> RaftLoop<O> {
                 Some(job) => _ = self.disk_threads.long_writes.send(job),
                 None => {}
             }
-            if let Some(install) = actions.install {
-                self.snapshot_receiver.install(install.index, key_index);
+            if let Some(install) = output.install {
+                self.snapshot_receiver
+                    .install(install.index, output.key_index.take());
             }
-            self.peers.handshakes.send(&self.member, introductions);
-            if is_rejected && self.rejected_at_ms.is_none() {
+            self.peers
+                .handshakes
+                .send(&self.member, std::mem::take(&mut output.introductions));
+            if output.is_rejected && self.rejected_at_ms.is_none() {
                 tracing::error!("the member has been permanently removed from the cluster");
                 self.rejected_at_ms = Some(self.clock.now_ms());
             }
-            if let Some(lineage) = unstored_history {
+            if let Some(lineage) = output.unstored_history.take() {
                 self.peers.handshakes.store_later(lineage);
             }
-            let begins_flush = actions.flush.is_some();
-            self.revision_log
-                .record(&self.member, own_revisions, skipped_revisions, begins_flush);
-            self.times.note_missed(missed_since_ms);
-            undelivered.extend(feed_replies);
-            if let Some(why) = actions.fatal.take() {
-                self.perform(actions);
+            let own_revisions = std::mem::take(&mut output.own_revisions);
+            let begins_flush = output.flush.is_some();
+            self.revision_log.record(
+                &self.member,
+                own_revisions,
+                output.skipped_revisions.take(),
+                begins_flush,
+            );
+            self.times.note_missed(output.missed_since_ms);
+            undelivered.append(&mut output.feed_replies);
+            if let Some(why) = output.fatal.take() {
+                self.perform(output);
                 let kind = self.member.failure_kind().expect("it has failed");
                 return self.handle_failure(Failure::Member(kind, why));
             }
-            match self.perform_and_append(actions, is_own_thread) {
+            match self.perform_and_append(output, is_own_thread) {
                 Err(failure) => return self.handle_failure(failure),
                 Ok(Some(synced)) => self.member.handle_synced(&synced),
                 Ok(None) => {
@@ -83,31 +78,31 @@ impl<O: ReplySink> RaftLoop<O> {
         }
     }
 
-    /// Executes the actions, and may append to the WAL on this thread instead of handing that to the WAL thread.
+    /// Does the rest of the work, and may append to the WAL on this thread instead of handing that to the WAL thread.
     /// Returns the completed sync in that case, and `None` otherwise.
     ///
     /// An inline append blocks the loop, so it happens only on the raft thread (`is_own_thread`) of a single-member
     /// cluster that has no other work. A member with peers must keep responding to them even if its disk is slow.
     fn perform_and_append(
         &mut self,
-        mut actions: Actions,
+        mut output: Output,
         is_own_thread: bool,
     ) -> Result<Option<Synced>, Failure> {
         if self.has_failed_append {
-            actions.persist.clear();
+            output.persist.clear();
         }
         let is_inline_append = is_own_thread
-            && !actions.persist.is_empty()
+            && !output.persist.is_empty()
             && self.member.status().reads_are_linearizable()
             && self.member.is_single_member()
             && !self.member.status().has_long_write()
             && self.queue.is_empty();
         if !is_inline_append {
-            self.perform(actions);
+            self.perform(output);
             return Ok(None);
         }
-        let batches = std::mem::take(&mut actions.persist);
-        self.perform(actions);
+        let batches = std::mem::take(&mut output.persist);
+        self.perform(output);
         match self.disk_threads.wal.try_append_inline(batches)? {
             InlineAppend::Synced(synced) => Ok(Some(synced)),
             InlineAppend::NotAppended(batches) => {
@@ -117,57 +112,81 @@ impl<O: ReplySink> RaftLoop<O> {
         }
     }
 
-    /// Executes the actions: sends messages, delivers replies, logs events, and hands disk work to the other threads.
-    fn perform(&mut self, mut actions: Actions) {
+    /// Sends messages, delivers replies, logs events, and hands disk work to the other threads.
+    fn perform(&mut self, mut output: Output) {
         // If no message carries entries, the replies to clients go first, because they have waited longest.
-        if actions
-            .send
-            .iter()
-            .all(|message| message.entries.is_empty())
-        {
-            self.deliver(std::mem::take(&mut actions.replies));
+        if output.send.iter().all(|message| message.entries.is_empty()) {
+            self.deliver(std::mem::take(&mut output.replies));
         }
-        self.peers.perform(&mut actions);
+        self.peers.perform(&mut output);
+        // The pattern names every field, so that a new one cannot be overlooked.
+        let Output {
+            persist,
+            replies,
+            published,
+            flush,
+            compact,
+            save_snapshots,
+            release_log,
+            unused_images,
+            notices,
+            removed,
+            ready,
+            // `perform_all` and the peers have done this work.
+            send: _,
+            images: _,
+            peers: _,
+            install: _,
+            ask_versions: _,
+            fatal: _,
+            key_index: _,
+            long_write: _,
+            list_job: _,
+            log_read: _,
+            introductions: _,
+            is_rejected: _,
+            unstored_history: _,
+            own_revisions: _,
+            skipped_revisions: _,
+            feed_replies: _,
+            missed_since_ms: _,
+        } = output;
         // A thread that is gone has reported the reason in a fatal event, which ends the loop in its next iteration.
-        if !actions.persist.is_empty() {
-            self.disk_threads
-                .wal
-                .send(WalCommand::Append(actions.persist));
+        if !persist.is_empty() {
+            self.disk_threads.wal.send(WalCommand::Append(persist));
         }
-        self.deliver(actions.replies);
-        if actions.published {
+        self.deliver(replies);
+        if published {
             self.reply_sink.published();
         }
-        if let Some(job) = actions.flush {
+        if let Some(job) = flush {
             let _ = self.disk_threads.backend.send(BackendCommand::Flush(job));
         }
-        if let Some(job) = actions.compact {
+        if let Some(job) = compact {
             let _ = self.disk_threads.backend.send(BackendCommand::Compact(job));
         }
-        for snapshot in actions.save_snapshots {
+        for snapshot in save_snapshots {
             let _ = self
                 .disk_threads
                 .background_jobs
                 .send(BackgroundJob::Save(snapshot));
         }
-        if let Some(index) = actions.release_log {
+        if let Some(index) = release_log {
             self.disk_threads.wal.send(WalCommand::Release(index));
         }
-        for index in actions.unused_images {
+        for index in unused_images {
             self.snapshot_receiver.discard_received(index);
         }
-        for notice in &actions.notices {
+        for notice in &notices {
             self.operator_log
                 .log(notice, &self.member.status().ignored_peers());
             let is_ready = self.on_ready.is_none();
             self.insight.note(&self.member, notice, is_ready);
         }
-        if actions.removed {
+        if removed {
             self.removed_ms = self.removed_ms.or(Some(self.clock.now_ms()));
         }
-        if actions.ready
-            && let Some(on_ready) = self.on_ready.take()
-        {
+        if ready && let Some(on_ready) = self.on_ready.take() {
             on_ready();
         }
     }

@@ -1,6 +1,6 @@
 //! Appends to the write-ahead log, on a separate thread or, for small writes, on the raft loop's thread.
 //!
-//! `Wal::append` writes the batches of `Actions::persist` and syncs them. Its `Synced` goes back to the raft loop, and
+//! `Wal::append` writes the batches of `Output::persist` and syncs them. Its `Synced` goes back to the raft loop, and
 //! `Member::handle_synced` tells raft that these entries are durable. Raft commits an entry once a majority has it.
 //!
 //! A single-member cluster writes small entries on the Raft loop's thread, because two context switches take as long as a sync.

@@ -13,8 +13,8 @@ use prost::Message as _;
 use quorate_auth::TokenProvider;
 use quorate_backend::Backend;
 use quorate_core::{
-    Actions, Alarms, Bounds, Cluster, ClusterMember, Config, Handles, Member, RecoveredLog,
-    ReplySink, RequestQueue, Stores, Submission,
+    Alarms, Cluster, ClusterMember, Handles, Member, Output, RecoveredLog, ReplySink, RequestQueue,
+    Settings, Stores, Submission,
 };
 use quorate_disk::{Disk, SimDisk};
 use quorate_net::{Listener, SocketOptions, TlsAcceptor};
@@ -111,7 +111,7 @@ impl RaftLoop {
 
     fn perform(&mut self) {
         loop {
-            let Actions {
+            let Output {
                 persist,
                 replies,
                 published,
@@ -119,7 +119,7 @@ impl RaftLoop {
                 compact,
                 save_snapshots,
                 ..
-            } = self.member.take_actions();
+            } = self.member.take_output();
             let is_idle = persist.is_empty()
                 && flush.is_none()
                 && compact.is_none()
@@ -157,10 +157,8 @@ impl RaftLoop {
     }
 }
 
-fn config(setup: &Setup) -> Config {
-    Config {
-        member_id: MemberId(MEMBER),
-        cluster_id: ClusterId(7),
+fn config(setup: &Setup) -> Settings {
+    Settings {
         name: "m".to_owned(),
         client_urls: vec!["http://c:1".to_owned()],
         tick_ms: TICK_MS,
@@ -176,12 +174,11 @@ fn config(setup: &Setup) -> Config {
         lease_checkpoint: false,
         auto_compaction: quorate_core::AutoCompaction::Off,
         seed: 1,
-        start_unix_ms: 1_000,
         batch_bytes: 1 << 20,
         downgrade_check_ms: 5_000,
         strict_reconfig_check: true,
         cluster_version: setup.version.unwrap_or("3.7.0").to_owned(),
-        bounds: Bounds::default(),
+        ..Settings::new(MemberId(MEMBER), ClusterId(7), 1_000)
     }
 }
 
@@ -268,7 +265,7 @@ fn bootstrap(setup: &Setup, mailboxes: Mailboxes, now_ms: u64) -> RaftLoop {
     };
     let logger = slog::Logger::root(slog::Discard, slog::o!());
     let stores = restore(&backend, setup.token_provider);
-    let member = Member::new(config(setup), log, stores, &logger, now_ms).unwrap();
+    let member = Member::start(config(setup), log, stores, &logger, now_ms).unwrap();
     RaftLoop {
         member,
         wal,

@@ -66,7 +66,7 @@ fn run_waits_for_many_revocations_in_small_batches() {
         tick_ms: 100,
         ..Limits::default()
     };
-    limits.bounds.revokes = 2;
+    limits.thresholds.revokes = 2;
     let (mut world, leader) = Scenario::serving(3, limits);
     grant_leases(&mut world, leader, 200);
     world.set_sync_ms(80);
@@ -86,7 +86,7 @@ fn run_waits_for_a_backlog_that_takes_longer_than_a_write_may() {
         snapshot_count: 10_000,
         ..Limits::default()
     };
-    limits.bounds.inflight_messages = 1;
+    limits.thresholds.inflight_messages = 1;
     let (mut world, leader) = Scenario::serving(2, limits);
     world.set_sync_ms(400);
     for _ in 0..1_000 {

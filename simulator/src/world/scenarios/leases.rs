@@ -69,7 +69,7 @@ pub(super) fn with_dropped_revocation() -> (Scenario, u64) {
         batch_bytes: 256,
         ..Limits::default()
     };
-    limits.bounds.uncommitted_bytes = 256;
+    limits.thresholds.uncommitted_bytes = 256;
     let (mut world, leader) = with_lease(limits, 1);
     world.run_ms(900);
     for follower in (1..=3).filter(|number| *number != leader) {
@@ -176,7 +176,7 @@ fn leader_with_a_full_backlog_holds_back_the_writes_of_a_faster_follower() {
         turn_work: Some(1),
         ..Limits::default()
     };
-    limits.bounds.apply_gap = 3;
+    limits.thresholds.apply_gap = 3;
     let (mut world, leader) = with_lease(limits, 60);
     let (_, result) = begin_long_write(&mut world, leader);
     let tokens = Vec::from_iter((0..8).map(|_| {

@@ -85,7 +85,7 @@ impl Applying {
         caller: Caller,
         request: WaitingRequest,
     ) {
-        if self.waits.len() >= cx.config.bounds.parked {
+        if self.waits.len() >= cx.settings.thresholds.parked {
             return cx.reply(caller.token, SubmitResult::Failed(Error::TooManyRequests));
         }
         let committed = node.committed();

@@ -50,7 +50,7 @@ enum State {
     Writing,
 }
 
-/// What follows the result of a job.
+/// The step after the result of a job.
 pub(crate) enum AfterJob {
     /// Entries keep waiting.
     Wait,
@@ -89,7 +89,7 @@ impl Applying {
         let read_ahead = match writes.turn_work {
             Some(work) if wants_read_ahead => {
                 let next_entries = self.backlog.range(1..);
-                Some(ReadAhead::new(next_entries, cx.config.member_id, work))
+                Some(ReadAhead::new(next_entries, cx.settings.member_id, work))
             }
             _ => None,
         };
@@ -100,10 +100,10 @@ impl Applying {
     /// Returns true if so many entries wait for jobs that proposals of other members must be held back. These members may apply
     /// faster than this one, so their own limits do not bound its backlog.
     pub(crate) fn is_far_behind(&self, cx: &Context, node: &RaftNode) -> bool {
-        let bounds = &cx.config.bounds;
+        let thresholds = &cx.settings.thresholds;
         self.awaits_job()
-            && (self.backlog.len() as u64 > bounds.apply_gap
-                || node.store().entry_bytes() >= bounds.backlog_bytes)
+            && (self.backlog.len() as u64 > thresholds.apply_gap
+                || node.store().entry_bytes() >= thresholds.backlog_bytes)
     }
 
     /// Returns the meter for one request.

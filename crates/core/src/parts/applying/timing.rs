@@ -1,7 +1,7 @@
 //! Measurement of applied requests.
 use super::Applying;
-use crate::actions::LogEvent;
 use crate::metrics::succeeded;
+use crate::output::LogEvent;
 use crate::parts::context::Context;
 use crate::redact::request_text;
 use crate::{ApplyResult, Error, Request};
@@ -27,7 +27,7 @@ impl Applying {
             cx.status.metrics().slow_applies.add(1);
         }
         // Only slow or failed requests are logged, and only while few log events are pending.
-        if (!is_slow && succeeded(result)) || cx.actions.notices.len() >= REQUEST_EVENTS_MAX {
+        if (!is_slow && succeeded(result)) || cx.output.notices.len() >= REQUEST_EVENTS_MAX {
             return;
         }
         let error = result.as_ref().err().map(ToString::to_string);

@@ -13,7 +13,7 @@ use raft::{INVALID_ID, StateRole};
 
 use super::Elections;
 use crate::Contact;
-use crate::actions::LogEvent;
+use crate::output::LogEvent;
 use crate::parts::context::Context;
 use crate::parts::raft_node::RaftNode;
 
@@ -55,8 +55,8 @@ impl Elections {
     /// Begins an early election if the leader has been silent for an election timeout. Both the clock and the ticks must show
     /// that: ticks may come in a burst, and the clock also runs while this member is paused.
     pub(super) fn replace_silent_leader(&mut self, cx: &Context, node: &mut RaftNode) {
-        let is_silent = cx.now_ms - self.failover.heard_ms >= cx.config.election_timeout_ms()
-            && node.raft().election_elapsed >= cx.config.election_ticks;
+        let is_silent = cx.now_ms - self.failover.heard_ms >= cx.settings.election_timeout_ms()
+            && node.raft().election_elapsed >= cx.settings.election_ticks;
         if is_silent && watches_leader(cx, node) {
             self.begin_early_election(cx, node, true);
         }
@@ -65,7 +65,7 @@ impl Elections {
     /// See [`Member::contact`](crate::Member::contact).
     pub(crate) fn contact(&self, cx: &Context, node: &RaftNode) -> Contact {
         let committed = cx.status.leader_committed();
-        if node.is_leader() && node.is_sole_voter(cx) {
+        if node.is_leader() && node.is_sole_voter() {
             Contact::Alone
         } else if node.is_leader() {
             Contact::Leads(committed)
@@ -111,7 +111,7 @@ impl Elections {
     /// was only paused passes them on to its successor.
     pub(super) fn give_up_silent_leader(&mut self, cx: &Context, node: &RaftNode) {
         let silent_ms = cx.now_ms - self.failover.heard_ms;
-        let is_silent = silent_ms + 2 * cx.config.tick_ms >= cx.config.election_timeout_ms();
+        let is_silent = silent_ms + 2 * cx.settings.tick_ms >= cx.settings.election_timeout_ms();
         if is_silent && !node.is_leader() && node.leader_id() != INVALID_ID {
             self.failover.lost_calls.get_or_insert_default().term = node.term();
         }
@@ -163,7 +163,7 @@ impl Elections {
             }
             _ => 0,
         };
-        cx.config.election_timeout_ms() + skipped_wait_ms
+        cx.settings.election_timeout_ms() + skipped_wait_ms
     }
 
     /// Forgets the leader and campaigns at once. `follows_silence` is true if the leader has been silent for an election timeout,
@@ -173,7 +173,7 @@ impl Elections {
         node.forget_leader();
         self.failover.early_election = Some(EarlyElection {
             term,
-            ends_ms: cx.now_ms + cx.config.election_timeout_ms(),
+            ends_ms: cx.now_ms + cx.settings.election_timeout_ms(),
             follows_silence,
             rival: None,
         });
@@ -181,7 +181,7 @@ impl Elections {
     }
 
     fn campaign_early(&mut self, cx: &Context, node: &mut RaftNode) {
-        if self.early_election(cx, node).is_some() && may_campaign_early(cx, node) {
+        if self.early_election(cx, node).is_some() && may_campaign_early(node) {
             node.campaign();
         }
     }
@@ -248,12 +248,12 @@ impl Elections {
 /// Returns true if this member follows a leader, whose silence would begin an early election.
 pub(super) fn watches_leader(cx: &Context, node: &RaftNode) -> bool {
     let is_following = !node.is_leader() && node.leader_id() != INVALID_ID;
-    cx.config.pre_vote && is_following && may_campaign_early(cx, node)
+    cx.settings.pre_vote && is_following && may_campaign_early(node)
 }
 
-fn may_campaign_early(cx: &Context, node: &RaftNode) -> bool {
+fn may_campaign_early(node: &RaftNode) -> bool {
     // A voter that is left alone would lead at once, which needs a durable log.
-    !node.is_installing() && !node.is_sole_voter(cx) && node.raft().promotable()
+    !node.is_installing() && !node.is_sole_voter() && node.raft().promotable()
 }
 
 fn own_rank(cx: &Context, node: &RaftNode) -> Rank {
@@ -261,6 +261,6 @@ fn own_rank(cx: &Context, node: &RaftNode) -> Rank {
     (
         log.last_term(),
         log.last_index(),
-        Reverse(cx.config.member_id.0),
+        Reverse(cx.settings.member_id.0),
     )
 }

@@ -43,10 +43,10 @@ use super::introductions::LineageCheck;
 use super::message_series::MessageSeries;
 use super::{DataGuard, View};
 use crate::Cluster;
-use crate::actions::{FailureKind, LogEvent};
 use crate::digest::INITIAL_TERM;
 use crate::has_started::HasStarted as _;
 use crate::message_validation::RejectReason;
+use crate::output::{FailureKind, LogEvent};
 use crate::parts::context::Context;
 use crate::parts::raft_node::RaftNode;
 
@@ -246,12 +246,11 @@ impl DataGuard {
     }
 
     /// Returns true if this is an initial member that does not know yet whether its cluster existed before.
-    fn needs_member_lists(&self, cx: &Context, node: &RaftNode, has_published: bool) -> bool {
+    fn needs_member_lists(&self, node: &RaftNode, has_published: bool) -> bool {
         let detector = &self.data_loss;
         // The only voter publishes itself without hearing from any member, so for it the doubt lasts until that entry
         // is applied. From then on it rejects unknown members anyway.
-        let is_bootstrapping =
-            detector.is_unpublished || (!has_published && node.is_sole_voter(cx));
+        let is_bootstrapping = detector.is_unpublished || (!has_published && node.is_sole_voter());
         detector.senders.is_some() && !detector.is_new_history && is_bootstrapping
     }
 
@@ -265,10 +264,10 @@ impl DataGuard {
         message: &Message,
         has_published: bool,
     ) -> bool {
-        if !self.needs_member_lists(cx, node, has_published) {
+        if !self.needs_member_lists(node, has_published) {
             return true;
         }
-        if node.is_sole_voter(cx) {
+        if node.is_sole_voter() {
             // The only voter needs no messages, and has added no member that could send one.
             return false;
         }
@@ -280,8 +279,8 @@ impl DataGuard {
             Some(Sender::Unchecked(series)) => Some(*series),
             None => None,
         };
-        let gap_ms = SILENT_ELECTIONS_MAX * cx.config.election_timeout_ms();
-        let series = MessageSeries::extended(previous, now_ms, cx.config.tick_ms, gap_ms);
+        let gap_ms = SILENT_ELECTIONS_MAX * cx.settings.election_timeout_ms();
+        let series = MessageSeries::extended(previous, now_ms, cx.settings.tick_ms, gap_ms);
         let is_accepted =
             shows_no_history(message, node.term()) || series.has_lasted(now_ms, LIST_WAIT_MS);
         let sender = match is_accepted {
@@ -319,7 +318,7 @@ impl DataGuard {
         if cx.has_failed() {
             return;
         }
-        let is_read_since = is_read_since || has_applied_all(view) && view.node.is_sole_voter(cx);
+        let is_read_since = is_read_since || has_applied_all(view) && view.node.is_sole_voter();
         let verdict = match self.track_suspicion(cx, view, from, members, is_read_since) {
             Some(description) => MemberListVerdict::DataLost(description),
             None => self.check_member_list(cx, &view.stores.cluster, members, is_read_since),
@@ -409,7 +408,7 @@ impl DataGuard {
         members: &[pb::Member],
         is_read_since: bool,
     ) -> MemberListVerdict {
-        let own_id = cx.config.member_id.0;
+        let own_id = cx.settings.member_id.0;
         let shows_earlier_run = |member: &pb::Member| member.id == own_id && member.has_started();
         if self.data_loss.is_unpublished && members.iter().any(shows_earlier_run) {
             let what = "reports that this member has run before, but its data is missing";
@@ -480,8 +479,8 @@ impl DataGuard {
             }
             _ => return,
         };
-        let tick_ms = cx.config.tick_ms;
-        let forget_ms = cx.config.election_timeout_ms();
+        let tick_ms = cx.settings.tick_ms;
+        let forget_ms = cx.settings.election_timeout_ms();
         if self
             .data_loss
             .add_evidence(why, cx.now_ms, tick_ms, forget_ms)

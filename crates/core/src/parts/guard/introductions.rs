@@ -19,8 +19,8 @@ use quorate_proto::{MemberId, etcdserverpb as pb};
 use raft::eraftpb::Entry;
 
 use super::{DataGuard, View};
-use crate::actions::{FailureKind, LogEvent};
 use crate::history::{Custody, Lineage, LineageSummary, Moment, OwnData, Step};
+use crate::output::{FailureKind, LogEvent};
 use crate::parts::context::Context;
 use crate::parts::raft_node::RaftNode;
 
@@ -210,8 +210,8 @@ impl DataGuard {
         mut lineage: Lineage,
         remotes: &[pb::Member],
     ) {
-        let others = remotes.iter().filter(|m| m.id != cx.config.member_id.0);
-        lineage.owner = cx.config.member_id.0;
+        let others = remotes.iter().filter(|m| m.id != cx.settings.member_id.0);
+        lineage.owner = cx.settings.member_id.0;
         lineage.skip_to(view.applying.applied().index, view.applying.applied().term);
         self.introductions = Some(Introductions {
             start_index: lineage.index,
@@ -253,21 +253,23 @@ impl DataGuard {
         view: View<'_>,
         asker: Option<&LineageSummary>,
     ) -> LineageSummary {
-        let own_member = view.stores.cluster.member(cx.config.member_id.0);
+        let own_member = view.stores.cluster.member(cx.settings.member_id.0);
         let peer_url = own_member.and_then(|member| member.peer_urls.first());
         let summary = LineageSummary {
             peer_url: peer_url.cloned().unwrap_or_default(),
-            cluster_id: cx.config.cluster_id.0,
-            member_id: cx.config.member_id.0,
+            cluster_id: cx.settings.cluster_id.0,
+            member_id: cx.settings.member_id.0,
             revision: view.stores.kv.current_revision(),
             is_running: true,
             may_vote: !self.is_suspended(),
             has_leader: self.has_live_leader(cx, view) && !self.is_failure_scheduled(),
-            is_sole_voter: view.node.is_sole_voter(cx),
+            is_sole_voter: view.node.is_sole_voter(),
             ..LineageSummary::default()
         };
         match self.lineage() {
-            Some(lineage) => summary.with_excerpts(lineage, cx.thresholds.excerpt_branches, asker),
+            Some(lineage) => {
+                summary.with_excerpts(lineage, cx.settings.thresholds.excerpt_branches, asker)
+            }
             None => summary,
         }
     }
@@ -304,7 +306,9 @@ impl DataGuard {
         let Some(state) = &self.introductions else {
             return T::default();
         };
-        let mut logged = state.lineage.newest(cx.thresholds.excerpt_branches);
+        let mut logged = state
+            .lineage
+            .newest(cx.settings.thresholds.excerpt_branches);
         let log = node.store();
         // While a snapshot is installed, the log begins after the end of the lineage.
         logged.skip_to(log.base().index, log.base().term);
@@ -338,7 +342,7 @@ impl DataGuard {
     /// member follows none.
     fn has_live_leader(&self, cx: &Context, view: View<'_>) -> bool {
         let raft = view.node.raft();
-        let is_heard = raft.election_elapsed < cx.config.election_ticks
+        let is_heard = raft.election_elapsed < cx.settings.election_ticks
             && view.peers.active().is_active(MemberId(raft.leader_id));
         raft.leader_id != 0 && (raft.promotable() || is_heard) && !self.is_suspended()
     }
@@ -366,7 +370,7 @@ impl DataGuard {
             return;
         }
         let only_peer_has_data = self.is_blank(view) && !summary.history.is_blank;
-        if is_outvoted || (only_peer_has_data && self.may_be_stopped_by(cx, view, id.0)) {
+        if is_outvoted || (only_peer_has_data && self.may_be_stopped_by(view, id.0)) {
             let why = format!("member {id} holds another history than this one");
             cx.fail_member(FailureKind::OtherHistory, why);
         }
@@ -417,12 +421,12 @@ impl DataGuard {
             return false;
         };
         if matches!(peer.acquaintance, Acquaintance::Foreign(_)) {
-            state.ask(from, now_ms, cx.config.election_timeout_ms());
+            state.ask(from, now_ms, cx.settings.election_timeout_ms());
             return false;
         }
         // A proposal is not part of any lineage yet, and its sender would not repeat it for seconds.
         let was_admitted = peer.was_admitted;
-        state.ask(from, now_ms, cx.config.tick_ms);
+        state.ask(from, now_ms, cx.settings.tick_ms);
         message.r#type() == MsgProp && (was_admitted || view.node.leads_in(message.term()))
     }
 
@@ -488,7 +492,7 @@ impl DataGuard {
                 let pause_ms = if has_link_changed {
                     0
                 } else {
-                    cx.config.election_timeout_ms()
+                    cx.settings.election_timeout_ms()
                 };
                 requests.push((id, pause_ms));
             }
@@ -603,7 +607,7 @@ impl DataGuard {
     ) -> bool {
         let id = summary.member_id;
         let now_ms = cx.now_ms;
-        let is_other_cluster = summary.cluster_id != cx.config.cluster_id.0;
+        let is_other_cluster = summary.cluster_id != cx.settings.cluster_id.0;
         if is_other_cluster || id == view.node.raft().id || view.stores.cluster.is_removed(id) {
             return false;
         }
@@ -634,7 +638,7 @@ impl DataGuard {
         // The next response has a further excerpt.
         peer.is_stale |= is_beyond || has_grown;
         if is_beyond {
-            state.ask(id, now_ms, cx.config.tick_ms);
+            state.ask(id, now_ms, cx.settings.tick_ms);
             return false;
         }
         if has_grown {
@@ -643,7 +647,7 @@ impl DataGuard {
         peer.custody = custody;
         peer.suspended_until_ms = match summary.may_vote {
             true => 0,
-            false => now_ms + SUSPENDED_ELECTIONS * cx.config.election_timeout_ms(),
+            false => now_ms + SUSPENDED_ELECTIONS * cx.settings.election_timeout_ms(),
         };
         peer.description = description;
         let was_foreign = matches!(peer.acquaintance, Acquaintance::Foreign(_));

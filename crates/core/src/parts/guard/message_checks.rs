@@ -1,11 +1,11 @@
-//! Which messages of other members raft may get, and to whom it may send.
+//! The checks that decide which messages raft gets, and to whom it may send.
 use quorate_proto::raftpb;
 use raft::StateRole;
 
 use super::{DataGuard, View};
-use crate::actions::LogEvent;
 use crate::message_validation;
 use crate::message_validation::RejectReason;
+use crate::output::LogEvent;
 use crate::parts::context::Context;
 
 impl DataGuard {
@@ -60,7 +60,8 @@ impl DataGuard {
                     .entries
                     .iter()
                     .take_while(|e| e.index.unwrap_or(0) <= committed);
-                let has_room = view.node.store().entry_bytes() < cx.config.bounds.backlog_bytes;
+                let has_room =
+                    view.node.store().entry_bytes() < cx.settings.thresholds.backlog_bytes;
                 if known.into_iter().any(conflicts) {
                     Err(RejectReason::Conflict)
                 } else if !message.entries.is_empty()
@@ -109,7 +110,7 @@ impl DataGuard {
         has_published: bool,
     ) -> Result<Option<raftpb::MessageType>, RejectReason> {
         let cluster = &view.stores.cluster;
-        let own = cx.config.member_id;
+        let own = cx.settings.member_id;
         let kind = message_validation::validate(message, own, |id| cluster.is_removed(id))?;
         if !self.may_communicate_with(message.from(), cx.now_ms) {
             // After a restore, a peer is not heard until its history is known. That is no reason for a warning.
@@ -118,7 +119,7 @@ impl DataGuard {
                 false => Ok(None),
             };
         }
-        check_sender(cx, view, message)?;
+        check_sender(view, message)?;
         // Dropped without an error: messages of a peer that is not known to share this history, and all messages while
         // this member is suspended because it has lost its files.
         if !self.admit_by_lineage(cx, view, message) || self.is_suspended() {
@@ -144,13 +145,9 @@ impl DataGuard {
 /// Rejects unknown members if this leader is the only voter: none can have been added without its knowledge, so the
 /// sender belongs to another cluster, and its term could depose this leader. Messages without a term cannot do that,
 /// and pass.
-fn check_sender(
-    cx: &Context,
-    view: View<'_>,
-    message: &raftpb::Message,
-) -> Result<(), RejectReason> {
+fn check_sender(view: View<'_>, message: &raftpb::Message) -> Result<(), RejectReason> {
     let from = message.from();
-    let is_only_voter = view.node.is_caught_up_leader() && view.node.is_sole_voter(cx);
+    let is_only_voter = view.node.is_caught_up_leader() && view.node.is_sole_voter();
     let is_unknown = view.stores.cluster.member(from).is_none();
     if is_only_voter && is_unknown && message.term() > 0 {
         Err(RejectReason::UnknownSender)

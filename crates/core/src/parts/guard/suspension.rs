@@ -16,8 +16,8 @@ use std::collections::BTreeMap;
 use quorate_proto::MemberId;
 
 use super::DataGuard;
-use crate::actions::FailureKind;
 use crate::history::{Custody, LineageSummary};
+use crate::output::FailureKind;
 use crate::parts::context::Context;
 use crate::parts::raft_node::RaftNode;
 use crate::{Error, Request, Submission, SubmitResult};
@@ -39,8 +39,8 @@ impl DataGuard {
     }
 
     /// Returns the leader that this member reports. A suspended one follows none, so that clients turn to other members.
-    pub(crate) fn reported_leader(&self, cx: &Context, node: &RaftNode) -> MemberId {
-        match self.is_suspended() && !node.is_sole_voter(cx) {
+    pub(crate) fn reported_leader(&self, node: &RaftNode) -> MemberId {
+        match self.is_suspended() && !node.is_sole_voter() {
             true => MemberId(0),
             false => MemberId(node.leader_id()),
         }
@@ -73,7 +73,7 @@ impl DataGuard {
             | Submission::LeaseKeys { token, .. } => (*token, false),
             Submission::Digest { .. } | Submission::Cancel { .. } => return false,
         };
-        let is_refused = changes_state || !node.is_sole_voter(cx);
+        let is_refused = changes_state || !node.is_sole_voter();
         if is_refused {
             let error = match cx.status.is_data_kept() {
                 true => Error::Superseded,
@@ -116,12 +116,12 @@ impl DataGuard {
             return;
         };
         let receipts = suspension.receipts.values();
-        let settled_ms = suspension.since_ms + SETTLE_ELECTIONS * cx.config.election_timeout_ms();
+        let settled_ms = suspension.since_ms + SETTLE_ELECTIONS * cx.settings.election_timeout_ms();
         let is_kept = cx.now_ms >= settled_ms
             && receipts.clone().any(|peer| peer.has_leader)
             && self.judge_own_data(cx, node, |own| own.custody_in(receipts)) == Custody::All;
         cx.status.set_data_kept(is_kept);
-        if is_kept && self.rejoins {
+        if is_kept && cx.settings.rejoins {
             let why = format!("{}; the cluster has all its data", suspension.cause);
             // This takes the place of a failure that was postponed.
             cx.failure = None;

@@ -19,9 +19,8 @@ pub struct ListJob {
 /// Jobs for long lists. One runs at a time.
 #[derive(Default)]
 pub(super) struct ListJobs {
-    is_enabled: bool,
     waiting: Vec<ListJob>,
-    /// Requests for the keys of one lease. They go first, because renewals wait for them. **Limit:** `Bounds::parked`.
+    /// Requests for the keys of one lease. They go first, because renewals wait for them. **Limit:** `Thresholds::parked`.
     key_requests: VecDeque<(Token, LeaseId)>,
     is_running: bool,
     /// Caller of the running job, unless it has left.
@@ -132,17 +131,17 @@ impl Leases {
         /// Divisor of the limit for "few" keys once the work budget of this turn of the raft loop is spent. Listing so
         /// few keys costs no more than handling the request.
         const SPENT_DIVISOR: usize = 32;
-        let mut count_max = cx.thresholds.short_list_items;
+        let mut count_max = cx.settings.thresholds.short_list_items;
         if applying.is_turn_spent() {
             count_max /= SPENT_DIVISOR;
         }
         let jobs = &mut self.list_jobs;
         let lessor = &stores.lessor;
-        if lessor.key_count_of(id) <= count_max || !jobs.is_enabled {
+        if lessor.key_count_of(id) <= count_max || !cx.settings.has_list_jobs {
             let keys = lessor.keys_in_attach_order(id).unwrap_or_default();
             applying.spend(keys.len() * CHECKED_KEY_WORK);
             cx.reply(token, SubmitResult::LeaseKeys(keys));
-        } else if jobs.key_requests.len() >= cx.config.bounds.parked {
+        } else if jobs.key_requests.len() >= cx.settings.thresholds.parked {
             cx.reply(token, SubmitResult::Failed(Error::TooManyRequests));
         } else {
             jobs.key_requests.push_back((token, id));
@@ -172,9 +171,9 @@ impl Leases {
         build: impl FnOnce() -> SubmitResult + Send + 'static,
     ) {
         let jobs = &mut self.list_jobs;
-        if count <= cx.thresholds.short_list_items || !jobs.is_enabled {
+        if count <= cx.settings.thresholds.short_list_items || !cx.settings.has_list_jobs {
             cx.reply(token, build());
-        } else if jobs.len() >= cx.thresholds.list_jobs {
+        } else if jobs.len() >= cx.settings.thresholds.list_jobs {
             cx.reply(token, SubmitResult::Failed(Error::TooManyRequests));
         } else {
             let build = Box::new(build);
@@ -185,10 +184,5 @@ impl Leases {
     /// Returns the next long list to build, or `None` if none waits or one is being built.
     pub(crate) fn start_list_job(&mut self, stores: &Stores) -> Option<ListJob> {
         self.list_jobs.start_next(&stores.lessor)
-    }
-
-    /// Makes long lists jobs from now on.
-    pub(crate) fn enable_list_jobs(&mut self) {
-        self.list_jobs.is_enabled = true;
     }
 }

@@ -9,7 +9,6 @@ use raft::eraftpb::{Entry, EntryType};
 use super::Leases;
 use crate::internal_raft_request::Content;
 use crate::parts::applying::Applying;
-use crate::parts::context::Context;
 use crate::parts::raft_node::RaftNode;
 use crate::{Request, Stores, internal_raft_request};
 
@@ -59,13 +58,12 @@ impl Leases {
     /// for this turn. It is always false on a single member, where no other member can have acknowledged a revocation.
     pub(super) fn is_revocation_waiting(
         &mut self,
-        cx: &Context,
         node: &RaftNode,
         stores: &Stores,
         applying: &Applying,
         id: LeaseId,
     ) -> Option<bool> {
-        if applying.backlog().is_empty() || node.is_installing() || node.is_single_member(cx) {
+        if applying.backlog().is_empty() || node.is_installing() || node.is_single_member() {
             return Some(false);
         }
         let waiting = &mut self.waiting_revocations;

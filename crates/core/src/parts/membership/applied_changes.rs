@@ -1,8 +1,8 @@
-//! What follows an applied member change: its log events, the connections between members, and the result for its caller.
+//! The consequences of an applied member change: its log events, the connections between members, and the result for its caller.
 use quorate_proto::{MemberId, raftpb};
 
-use crate::actions::{LogEvent, MemberChangeKind, PeerChange};
 use crate::applier::AppliedChange;
+use crate::output::{LogEvent, MemberChangeKind, PeerChange};
 use crate::parts::context::Context;
 use crate::{Cluster, ClusterMember, Error, SubmitResult};
 
@@ -35,8 +35,8 @@ fn log_member_change(
 /// Adds connections to all current members.
 pub(crate) fn add_peers(cx: &mut Context, cluster: &Cluster) {
     for member in cluster.members() {
-        if member.id != cx.config.member_id.0 {
-            cx.actions.peers.push(PeerChange::Add {
+        if member.id != cx.settings.member_id.0 {
+            cx.output.peers.push(PeerChange::Add {
                 id: MemberId(member.id),
                 urls: member.peer_urls.clone(),
             });
@@ -54,12 +54,12 @@ pub(crate) fn log_applied_change(cx: &mut Context, cluster: &Cluster, applied: &
 
 /// Tells the driver to update its connections after a change, or to stop if this member was removed.
 pub(crate) fn update_connections(cx: &mut Context, applied: &AppliedChange) {
-    let own = cx.config.member_id;
+    let own = cx.settings.member_id;
     match applied.result.clone().ok() {
-        Some(PeerChange::Remove { id }) if id == own => cx.actions.removed = true,
+        Some(PeerChange::Remove { id }) if id == own => cx.output.removed = true,
         // A member has no connection to itself.
         Some(PeerChange::Add { id, .. } | PeerChange::Update { id, .. }) if id == own => {}
-        Some(peer) => cx.actions.peers.push(peer),
+        Some(peer) => cx.output.peers.push(peer),
         None => {}
     }
 }

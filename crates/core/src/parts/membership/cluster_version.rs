@@ -4,8 +4,8 @@ use quorate_proto::MemberId;
 use quorate_proto::membershippb::{ClusterVersionSetRequest, DowngradeInfoSetRequest};
 
 use super::Membership;
-use crate::actions::{FailureKind, LogEvent};
 use crate::applier::StorageVersion;
+use crate::output::{FailureKind, LogEvent};
 use crate::parts::context::Context;
 use crate::parts::next_step::{NextStep, OwnRequest};
 use crate::parts::raft_node::RaftNode;
@@ -132,7 +132,7 @@ impl Membership {
         } else {
             return None;
         };
-        self.version_monitor.proposed_until_ms = cx.now_ms + cx.config.request_timeout_ms();
+        self.version_monitor.proposed_until_ms = cx.now_ms + cx.settings.request_timeout_ms();
         Some(OwnRequest { request, waiter })
     }
 
@@ -144,16 +144,16 @@ impl Membership {
         cluster: &Cluster,
     ) -> Option<OwnRequest> {
         let is_downgrading = cluster.downgrade().is_some();
-        let interval_ms = cx.config.downgrade_check_ms;
+        let interval_ms = cx.settings.downgrade_check_ms;
         self.version_monitor
             .schedule_downgrade_check(cx.now_ms, interval_ms, is_downgrading);
         if cluster.members().count() == 1 {
-            let own = Version::parse(&cx.config.cluster_version);
-            let versions = [(cx.config.member_id, own)];
+            let own = Version::parse(&cx.settings.cluster_version);
+            let versions = [(cx.settings.member_id, own)];
             return self.update_cluster_version(cx, cluster, &versions);
         }
         if self.version_monitor.take_poll(cx.now_ms) {
-            cx.actions.ask_versions = true;
+            cx.output.ask_versions = true;
         }
         None
     }
@@ -211,8 +211,8 @@ impl Membership {
         responses: &[(MemberId, Option<String>)],
     ) -> Option<OwnRequest> {
         let version_of = |id: MemberId| {
-            if id == cx.config.member_id {
-                return Version::parse(&cx.config.cluster_version);
+            if id == cx.settings.member_id {
+                return Version::parse(&cx.settings.cluster_version);
             }
             let (_, version) = responses.iter().find(|(responder, _)| *responder == id)?;
             Version::parse(version.as_deref()?)
@@ -290,7 +290,7 @@ pub(crate) fn downgrade_now(
 
 /// Stops the member if the cluster or storage version is higher than it supports. Source: etcd v3.7.1 MustDetectDowngrade.
 pub(crate) fn check_cluster_version(cx: &mut Context, cluster: &Cluster) {
-    let own = Version::parse(&cx.config.cluster_version);
+    let own = Version::parse(&cx.settings.cluster_version);
     let storage = Version::parse(cluster.storage_version());
     if storage > own {
         return cx.fail_member(
@@ -298,7 +298,7 @@ pub(crate) fn check_cluster_version(cx: &mut Context, cluster: &Cluster) {
             format!(
                 "storage version {} is newer than what server version {} can read; see --reported-version",
                 cluster.storage_version(),
-                cx.config.cluster_version,
+                cx.settings.cluster_version,
             ),
         );
     }
@@ -306,7 +306,7 @@ pub(crate) fn check_cluster_version(cx: &mut Context, cluster: &Cluster) {
     if determined.is_some() && own < determined {
         cx.fail_member(FailureKind::Version, format!(
             "invalid downgrade; server version {} is lower than determined cluster version {}; see --reported-version",
-            cx.config.cluster_version,
+            cx.settings.cluster_version,
             cluster.version()
         ));
     }

@@ -2,7 +2,7 @@
 //!
 //! This check runs before a change is proposed, and otherwise only logs. When a change is applied, etcd's rules decide,
 //! which compare texts, because there may be etcd members in the cluster.
-use crate::actions::LogEvent;
+use crate::output::LogEvent;
 use crate::parts::context::Context;
 use crate::url_similarity::{UrlSimilarity, compare};
 use crate::{ChangeError, Cluster, ClusterMember, Error, MemberChange};
@@ -50,8 +50,8 @@ pub(super) fn check_addresses(
 
 /// Logs another member that has the same name or client URL as this one.
 pub(super) fn log_duplicate_members(cx: &mut Context, cluster: &Cluster) {
-    let own_id = cx.config.member_id.0;
-    let name = &cx.config.name;
+    let own_id = cx.settings.member_id.0;
+    let name = &cx.settings.name;
     let has_same_name = |member: &&ClusterMember| member.id != own_id && member.name == *name;
     if !name.is_empty()
         && let Some(member) = cluster.members().find(has_same_name)
@@ -62,7 +62,8 @@ pub(super) fn log_duplicate_members(cx: &mut Context, cluster: &Cluster) {
         });
     }
     let urls_of = |member: &ClusterMember| member.client_urls.clone();
-    if let Some(similar) = most_similar_url(cluster, Some(own_id), &cx.config.client_urls, urls_of)
+    if let Some(similar) =
+        most_similar_url(cluster, Some(own_id), &cx.settings.client_urls, urls_of)
     {
         cx.log(LogEvent::ClientUrlTaken {
             url: similar.url,

@@ -7,7 +7,7 @@ use raft::GetEntriesContext;
 use raft::eraftpb::EntryType;
 
 use super::duplicate_members::check_addresses;
-use crate::actions::LogEvent;
+use crate::output::LogEvent;
 use crate::parts::context::Context;
 use crate::parts::next_step::{NextStep, PreparedChange, WaitingRequest};
 use crate::parts::peers::Peers;
@@ -45,13 +45,13 @@ fn check_change(
     change: &MemberChange,
     unix_s: u64,
 ) -> Result<(), Error> {
-    if !cx.config.strict_reconfig_check {
+    if !cx.settings.strict_reconfig_check {
         return Ok(());
     }
     let state = ReconfigState {
         cluster,
         active_peers: peers.active(),
-        own: cx.config.member_id,
+        own: cx.settings.member_id,
         now_ms: cx.now_ms,
     };
     let checked = state.check(change);
@@ -67,7 +67,7 @@ fn check_learner_ready(cx: &mut Context, node: &RaftNode, id: MemberId) -> Resul
     let tracker = node.raft().prs();
     let matched_of = |id: MemberId| tracker.get(id.0).map(|progress| progress.matched);
     let learner_index = matched_of(id).ok_or(Error::Membership(ChangeError::IdNotFound))?;
-    let leader_index = matched_of(cx.config.member_id).unwrap_or(0);
+    let leader_index = matched_of(cx.settings.member_id).unwrap_or(0);
     if learner_index.saturating_mul(10) < leader_index.saturating_mul(9) {
         cx.log(LogEvent::LearnerBehind {
             matched: learner_index,

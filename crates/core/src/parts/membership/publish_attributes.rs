@@ -3,7 +3,7 @@ use quorate_proto::membershippb::{Attributes, ClusterMemberAttrSetRequest};
 
 use super::Membership;
 use super::duplicate_members::log_duplicate_members;
-use crate::actions::LogEvent;
+use crate::output::LogEvent;
 use crate::parts::context::Context;
 use crate::parts::next_step::OwnRequest;
 use crate::parts::raft_node::RaftNode;
@@ -53,7 +53,7 @@ impl Membership {
             self.publish_state = PublishState::Done;
             cx.log(LogEvent::Published);
             log_duplicate_members(cx, cluster);
-            cx.actions.ready = true;
+            cx.output.ready = true;
         }
     }
 
@@ -93,11 +93,11 @@ impl Membership {
         }
         self.publish_state = PublishState::Proposed;
         let attributes = Attributes {
-            name: cx.config.name.clone(),
-            client_urls: cx.config.client_urls.clone(),
+            name: cx.settings.name.clone(),
+            client_urls: cx.settings.client_urls.clone(),
         };
         let request = Request::ClusterMemberAttrSet(ClusterMemberAttrSetRequest {
-            member_id: cx.config.member_id.0,
+            member_id: cx.settings.member_id.0,
             member_attributes: Some(attributes),
         });
         let waiter = Waiter::Publish;
@@ -115,7 +115,7 @@ impl Membership {
 
 /// Returns whether the store contains the current name and client URLs of this member.
 fn is_published(cx: &Context, cluster: &Cluster) -> bool {
-    let config = &cx.config;
+    let config = &cx.settings;
     let member = cluster.member(config.member_id.0);
     member.is_some_and(|m| m.name == config.name && m.client_urls == config.client_urls)
 }

@@ -30,12 +30,12 @@ impl Peers {
             before.clear();
         }
         let others = cluster.members().map(|member| MemberId(member.id));
-        for id in others.filter(|id| *id != cx.config.member_id && !self.active.is_active(*id)) {
+        for id in others.filter(|id| *id != cx.settings.member_id && !self.active.is_active(*id)) {
             absences
                 .since_ms
                 .insert(id.0, before.get(&id.0).copied().unwrap_or(now_ms));
         }
-        let wait_ms = ABSENT_ELECTIONS * cx.config.election_timeout_ms();
+        let wait_ms = ABSENT_ELECTIONS * cx.settings.election_timeout_ms();
         let absent = absences
             .since_ms
             .iter()

@@ -38,7 +38,7 @@ impl Peers {
             .members()
             .filter(|member| member.has_started());
         let is_unreached =
-            |id: &MemberId| *id != cx.config.member_id && !self.active.is_active(*id);
+            |id: &MemberId| *id != cx.settings.member_id && !self.active.is_active(*id);
         let unreached = started
             .map(|member| MemberId(member.id))
             .filter(is_unreached);

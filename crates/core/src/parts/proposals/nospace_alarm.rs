@@ -2,7 +2,7 @@
 use quorate_proto::etcdserverpb as pb;
 
 use super::Proposals;
-use crate::actions::LogEvent;
+use crate::output::LogEvent;
 use crate::parts::context::Context;
 use crate::parts::next_step::OwnRequest;
 use crate::parts::peers::Peers;
@@ -30,7 +30,7 @@ impl Proposals {
         }
         let request = Request::Alarm(pb::AlarmRequest {
             action: pb::alarm_request::AlarmAction::Activate.into(),
-            member_id: cx.config.member_id.0,
+            member_id: cx.settings.member_id.0,
             alarm: pb::AlarmType::Nospace.into(),
         });
         let waiter = Waiter::Alarm(waiter_ids);

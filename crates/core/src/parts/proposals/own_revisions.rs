@@ -119,7 +119,7 @@ impl Proposals {
     pub(super) fn keep_author(&mut self, cx: &Context, author: Option<Author>) {
         if let (Some(state), Some(author)) = (&mut self.own_revisions, author) {
             state.proposed.insert(cx.ids.last(), author);
-            let kept_max = self.waiters.len() + cx.thresholds.abandoned_authors;
+            let kept_max = self.waiters.len() + cx.settings.thresholds.abandoned_authors;
             while state.proposed.len() > kept_max {
                 state.proposed.pop_first();
             }
@@ -142,7 +142,7 @@ impl Proposals {
         else {
             return;
         };
-        if !is_request_of(cx.config.member_id.0, id) {
+        if !is_request_of(cx.settings.member_id.0, id) {
             return;
         }
         let kept_author = state.proposed.remove(&id);
@@ -153,7 +153,7 @@ impl Proposals {
         };
         // A request id contains only 16 bits of the member id, so an unknown request may be that of another member.
         let members = stores.cluster.members();
-        let mut others = members.filter(|member| member.id != cx.config.member_id.0);
+        let mut others = members.filter(|member| member.id != cx.settings.member_id.0);
         if kept_author.is_none() && others.any(|member| is_request_of(member.id, id)) {
             return;
         }

@@ -7,7 +7,7 @@ use crate::parts::applying::Applying;
 use crate::parts::context::Context;
 use crate::parts::peers::Peers;
 use crate::parts::raft_node::RaftNode;
-use crate::parts::storage::is_flush_far_behind;
+use crate::parts::storage;
 use crate::waiters::Waiters;
 use crate::{internal_raft_request, message_validation};
 
@@ -114,7 +114,7 @@ impl Proposals {
             return;
         }
         if node.is_leadership_moving() || is_far_behind(cx, node, backend, applying) {
-            let bytes_max = cx.config.bounds.uncommitted_bytes;
+            let bytes_max = cx.settings.thresholds.uncommitted_bytes;
             self.pending.add_forwarded(forwarded, bytes_max);
         } else {
             let _ = self.step_proposal(cx, node, peers, forwarded.entries);
@@ -146,7 +146,7 @@ impl Proposals {
 }
 
 fn is_far_behind(cx: &Context, node: &RaftNode, backend: &Backend, applying: &Applying) -> bool {
-    is_flush_far_behind(cx, backend) || applying.is_far_behind(cx, node)
+    storage::is_flush_far_behind(cx, backend) || applying.is_far_behind(cx, node)
 }
 
 /// Returns the request id of an entry, or 0 if there is none.

@@ -4,10 +4,10 @@ use raft::eraftpb::Entry;
 
 use super::Proposals;
 use crate::Cluster;
-use crate::actions::LogEvent;
+use crate::output::LogEvent;
 use crate::parts::context::Context;
 use crate::parts::peers::Peers;
-use crate::parts::raft_node::{RaftNode, removed_member};
+use crate::parts::raft_node::{self, RaftNode};
 
 /// Removal of this leader, which the next leader must write to its log.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ impl Proposals {
         }
         self.self_removal = Some(SelfRemoval {
             entries,
-            ends_ms: cx.now_ms + cx.config.request_timeout_ms(),
+            ends_ms: cx.now_ms + cx.settings.request_timeout_ms(),
             next_ms: cx.now_ms,
         });
         if !node.is_transferring() {
@@ -63,7 +63,7 @@ impl Proposals {
             return;
         };
         let now_ms = cx.now_ms;
-        let own = cx.config.member_id.0;
+        let own = cx.settings.member_id.0;
         if now_ms > removal.ends_ms || cluster.is_removed(own) {
             self.self_removal = None;
             return;
@@ -73,7 +73,7 @@ impl Proposals {
         if now_ms < removal.next_ms || !is_settled || applied.term != raft.term {
             return;
         }
-        removal.next_ms = now_ms + cx.config.election_timeout_ms();
+        removal.next_ms = now_ms + cx.settings.election_timeout_ms();
         let entries = removal.entries.clone();
         if !node.is_leader() {
             // If it is lost, it is proposed again.
@@ -92,9 +92,9 @@ pub(super) fn take_self_removal(
     peers: &Peers,
     entries: &mut Vec<Entry>,
 ) -> Option<(Vec<Entry>, u64)> {
-    let own = cx.config.member_id.0;
+    let own = cx.settings.member_id.0;
     let next_leader = peers.best_transferee(cx, node)?;
-    let is_own = |e: &mut Entry| removed_member(e) == Some(own);
+    let is_own = |e: &mut Entry| raft_node::removed_member(e) == Some(own);
     let removals: Vec<Entry> = entries.extract_if(.., is_own).collect();
     (!removals.is_empty()).then_some((removals, next_leader))
 }

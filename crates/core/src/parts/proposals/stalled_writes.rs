@@ -9,7 +9,7 @@ use super::pending_proposals::entry_id;
 use crate::parts::context::Context;
 use crate::parts::peers::Peers;
 use crate::parts::raft_node::RaftNode;
-use crate::parts::storage::is_flush_behind;
+use crate::parts::storage;
 use crate::waiters::Waiters;
 
 /// Entries of clients that arrived while too much was unflushed, the oldest first.
@@ -77,8 +77,8 @@ impl Proposals {
         backend: &Backend,
         peers: &Peers,
     ) {
-        if !self.stalled.is_empty() && !is_flush_behind(cx, backend) {
-            let bytes_max = cx.config.bounds.proposed_bytes;
+        if !self.stalled.is_empty() && !storage::is_flush_behind(cx, backend) {
+            let bytes_max = cx.settings.thresholds.proposed_bytes;
             let entries = self.stalled.take_awaited(&self.waiters, bytes_max);
             self.propose(cx, node, peers, entries);
         }

@@ -4,18 +4,18 @@ use std::collections::BTreeSet;
 use quorate_proto::MemberId;
 
 use super::Proposals;
-use crate::actions::LogEvent;
+use crate::output::LogEvent;
 use crate::parts::context::Context;
 use crate::parts::peers::Peers;
 use crate::parts::raft_node::RaftNode;
-use crate::parts::storage::log_failed_compaction;
+use crate::parts::storage;
 use crate::waiters::{Deadline, Waiter};
 use crate::{Cluster, DowngradeAction, Error, SubmitResult};
 
 impl Proposals {
     /// Registers a waiter with its caller's deadline, or with that of a new request if there is no caller.
     pub(super) fn register(&mut self, cx: &Context, id: u64, waiter: Waiter) {
-        let timeout_ms = cx.config.request_timeout_ms();
+        let timeout_ms = cx.settings.request_timeout_ms();
         let ends_ms = waiter.ends_ms().unwrap_or(cx.now_ms + timeout_ms);
         self.waiters.register(
             Deadline {
@@ -51,7 +51,7 @@ impl Proposals {
             Waiter::AutoCompaction {
                 revision, retry_ms, ..
             } => {
-                log_failed_compaction(cx, revision, retry_ms, &error);
+                storage::log_failed_compaction(cx, revision, retry_ms, &error);
             }
             Waiter::ClusterVersion => {
                 let notice = LogEvent::VersionNotUpdated(error.to_string());
@@ -108,7 +108,7 @@ fn timeout_error(
     if node.may_have_lost(cx, started_ms) {
         return Error::TimeoutLeaderFail;
     }
-    let own = cx.config.member_id;
+    let own = cx.settings.member_id;
     let leader = MemberId(node.leader_id());
     let is_connected = if leader.0 == 0 {
         // Without a leader, no connection can be blamed.

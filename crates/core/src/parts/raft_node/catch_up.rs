@@ -3,7 +3,7 @@
 //! | a member that needs the entries after an index | has them kept while |
 //! |---|---|
 //! | any | they are at most `--snapshot-catchup-entries`, or smaller than a database that is not small |
-//! | has been sent a snapshot, and has not caught up since | they are smaller than the database, or than [`Bounds::held_bytes`] |
+//! | has been sent a snapshot, and has not caught up since | they are smaller than the database, or than [`Thresholds::held_bytes`] |
 //!
 //! They leave two thirds of the space that would be free without them, or a quarter after a snapshot. A member beyond these limits needs
 //! a snapshot, so nothing is kept for it.
@@ -11,7 +11,7 @@
 //! Followers keep entries too, because they may lead later. A heartbeat tells them the oldest need that the leader serves, in two
 //! fields that Raft does not use there. If the leader tells nothing, as etcd does, they keep nothing.
 //!
-//! [`Bounds::held_bytes`]: crate::Bounds::held_bytes
+//! [`Thresholds::held_bytes`]: crate::Thresholds::held_bytes
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
@@ -21,7 +21,7 @@ use quorate_wal::{LastCommitted, LogReader};
 use raft::Progress;
 
 use super::RaftNode;
-use crate::actions::LogEvent;
+use crate::output::LogEvent;
 use crate::parts::context::Context;
 use crate::raft_conversion::wal_entry_to_raft;
 
@@ -163,7 +163,7 @@ impl RaftNode {
         retained.drop_until(self.catch_up.wal_kept_after());
         retained.drop_batches(|follower| next_indexes.get(&follower).copied());
         for (follower, next_index) in next_indexes {
-            let mut messages = cx.config.bounds.inflight_messages;
+            let mut messages = cx.settings.thresholds.inflight_messages;
             if self.raw.store().retained.contains(next_index) {
                 messages = messages.min(READ_INFLIGHT_MESSAGES);
             }
@@ -202,7 +202,7 @@ impl RaftNode {
         needs.retain(|id, _| members.get(*id).is_some());
         let others = members
             .iter()
-            .filter(|(id, _)| **id != cx.config.member_id.0);
+            .filter(|(id, _)| **id != cx.settings.member_id.0);
         for (id, progress) in others {
             let need = needs.entry(*id).or_insert(kept_after(oldest));
             match told {
@@ -227,7 +227,7 @@ impl RaftNode {
         if need.after + 1 < first_index || need.after < self.catch_up.lost_until {
             return false;
         }
-        let held_bytes = cx.config.bounds.held_bytes as u64;
+        let held_bytes = cx.settings.thresholds.held_bytes as u64;
         let free_bytes = cx.status.free_space();
         let room_bytes = match self.catch_up.reads_wal {
             true if need.has_snapshot => free_bytes.saturating_mul(3),
@@ -237,12 +237,12 @@ impl RaftNode {
         let database_bytes = backend.sizes().in_use_bytes;
         let worth_bytes = match need.has_snapshot {
             true => database_bytes.max(held_bytes),
-            false if database_bytes < cx.thresholds.small_database_bytes => 0,
+            false if database_bytes < cx.settings.thresholds.small_database_bytes => 0,
             false => database_bytes,
         };
         let bytes = self.raw.store().stored_bytes_after(need.after);
         let count = applied.index.saturating_sub(need.after);
-        bytes <= room_bytes && (count <= cx.config.catchup_entries || bytes <= worth_bytes)
+        bytes <= room_bytes && (count <= cx.settings.catchup_entries || bytes <= worth_bytes)
     }
 
     /// Returns the next read for the follower that is nearest to catching up, unless one is under way.
@@ -265,12 +265,12 @@ impl RaftNode {
         let (first, follower) = waiting
             .map(|(id, progress)| (progress.next_idx, *id))
             .max()?;
-        let last = first + (cx.thresholds.feed_entries as u64 - 1);
+        let last = first + (cx.settings.thresholds.feed_entries as u64 - 1);
         self.catch_up.is_reading = true;
         Some(LogReadJob {
             follower: MemberId(follower),
             indexes: first..=last.min(log.base().index),
-            bytes_max: cx.thresholds.feed_bytes,
+            bytes_max: cx.settings.thresholds.feed_bytes,
             committed: LastCommitted {
                 index: applied.index,
                 term: applied.term,

@@ -2,8 +2,8 @@
 use raft::eraftpb::{ConfChange, ConfChangeType, Entry, EntryType};
 
 use super::RaftNode;
-use crate::actions::LogEvent;
 use crate::applier::AppliedChange;
+use crate::output::LogEvent;
 use crate::parts::context::Context;
 use crate::raft_conversion::conf_change_to_raft;
 
@@ -37,7 +37,7 @@ impl RaftNode {
     /// They bypass raft's own proposal code, because it decodes configuration changes with numbers that differ from
     /// etcd's. Its checks are made here instead. Source: raft 0.7.0 raft.rs step_leader.
     pub(crate) fn append_conf_changes(&mut self, cx: &Context, mut entries: Vec<Entry>) -> bool {
-        let own = cx.config.member_id.0;
+        let own = cx.settings.member_id.0;
         let raft = &mut self.raw.raft;
         // As in raft, a leader takes no proposals once it is removed, or during a leader transfer.
         if raft.prs().get(own).is_none() || raft.lead_transferee.is_some() {

@@ -51,7 +51,7 @@ impl RaftNode {
     /// proposal, so it travels in `log_term`, and [`Self::send`] moves it to `term`.
     pub(crate) fn forward_in_term(&mut self, cx: &Context, entries: Vec<Entry>, term: u64) -> bool {
         let mut message = Message {
-            from: cx.config.member_id.0,
+            from: cx.settings.member_id.0,
             log_term: term,
             ..Message::default()
         };

@@ -6,7 +6,7 @@ use raft::eraftpb::{Message, MessageType};
 
 use super::RaftNode;
 use crate::Error;
-use crate::actions::LogEvent;
+use crate::output::LogEvent;
 use crate::parts::context::Context;
 
 /// The leader that this member knows, and the last term that it has led itself.
@@ -106,14 +106,14 @@ impl RaftNode {
         self.is_leader() && self.leadership.caught_up_term == self.raw.raft.term
     }
 
-    pub(crate) fn is_sole_voter(&self, cx: &Context) -> bool {
+    pub(crate) fn is_sole_voter(&self) -> bool {
         let conf = self.raw.store().conf_state();
-        conf.voters == [cx.config.member_id.0] && conf.voters_outgoing.is_empty()
+        conf.voters == [self.raw.raft.id] && conf.voters_outgoing.is_empty()
     }
 
     /// See [`Member::is_single_member`](crate::Member::is_single_member).
-    pub(crate) fn is_single_member(&self, cx: &Context) -> bool {
-        self.is_sole_voter(cx) && self.raw.store().conf_state().learners.is_empty()
+    pub(crate) fn is_single_member(&self) -> bool {
+        self.is_sole_voter() && self.raw.store().conf_state().learners.is_empty()
     }
 
     /// Returns the error for a request that only the leader can answer, with the id of the known leader.
@@ -170,7 +170,7 @@ impl RaftNode {
 
     /// Returns true if a request that started at `started_ms` may have been lost with the previous leader.
     pub(crate) fn may_have_lost(&self, cx: &Context, started_ms: u64) -> bool {
-        let election_timeout_ms = cx.config.election_timeout_ms();
+        let election_timeout_ms = cx.settings.election_timeout_ms();
         self.leadership
             .may_have_lost(started_ms, election_timeout_ms)
     }

@@ -96,7 +96,7 @@ impl RaftNode {
             let to = if waits || is_withheld {
                 &mut delayed
             } else {
-                &mut cx.actions.send
+                &mut cx.output.send
             };
             push_message(to, message);
         }

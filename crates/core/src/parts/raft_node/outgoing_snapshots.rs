@@ -1,8 +1,8 @@
 //! Snapshots that a leader sends to followers. `catch_up.rs` keeps the log for them meanwhile.
 //!
 //! If a follower needs entries that are no longer kept, raft creates a `MsgSnap` at the applied index. The member passes
-//! each such message of a `Ready` to `send_snapshot`, which puts it into `Actions::send`, and a read transaction into
-//! `Actions::images`. The server encodes and sends that state (`node/src/storage/snapshot/sender.rs`), and reports the result to
+//! each such message of a `Ready` to `send_snapshot`, which puts it into `Output::send`, and a read transaction into
+//! `Output::images`. The server encodes and sends that state (`node/src/storage/snapshot/sender.rs`), and reports the result to
 //! [`Member::handle_snapshot_sent`].
 use quorate_proto::MemberId;
 use raft::SnapshotStatus;
@@ -10,7 +10,7 @@ use raft::eraftpb::Message;
 
 use super::RaftNode;
 use crate::Stores;
-use crate::actions::SnapshotSource;
+use crate::output::SnapshotSource;
 use crate::parts::context::Context;
 use crate::raft_conversion::message_from_raft;
 use crate::v2_store::snapshot_data;
@@ -35,12 +35,12 @@ impl RaftNode {
                 let cluster = &stores.cluster;
                 let data = snapshot_data(cluster.members(), cluster.removed(), cluster.version());
                 message.mut_snapshot().data = data.into();
-                cx.actions.images.push(SnapshotSource {
+                cx.output.images.push(SnapshotSource {
                     to: MemberId(to),
                     index,
                     state,
                 });
-                cx.actions.send.push(message_from_raft(message));
+                cx.output.send.push(message_from_raft(message));
             }
             // Raft sends another one after the follower's next heartbeat response.
             _ => self.unsent_snapshots.push(to),

@@ -1,6 +1,6 @@
 //! Detection of pauses: while the process was stopped or its machine paused, the other members continued.
 use super::RaftNode;
-use crate::actions::LogEvent;
+use crate::output::LogEvent;
 use crate::parts::context::Context;
 
 /// Number of tick lengths without a tick after which a pause is assumed. Source: etcd v3.7.1 server.go isActive.
@@ -51,7 +51,7 @@ impl RaftNode {
     ///
     /// Differs from etcd, where it depends on the order of the threads whether such proposals are lost.
     pub(crate) fn detect_pause(&mut self, cx: &Context) {
-        if self.was_paused(cx) && self.is_leader() && !self.is_sole_voter(cx) {
+        if self.was_paused(cx) && self.is_leader() && !self.is_sole_voter() {
             self.pause_detector.leadership_check.get_or_insert_default();
             self.pause_detector.is_confirmed = false;
         }
@@ -59,7 +59,7 @@ impl RaftNode {
 
     /// Returns true if the last tick is so long ago that the process must have been paused.
     fn was_paused(&self, cx: &Context) -> bool {
-        cx.now_ms > self.pause_detector.last_tick_ms + PAUSE_TICKS * cx.config.tick_ms
+        cx.now_ms > self.pause_detector.last_tick_ms + PAUSE_TICKS * cx.settings.tick_ms
     }
 
     /// Returns true if this leader was paused, and no quorum has confirmed since then that it still leads.
@@ -99,15 +99,16 @@ impl RaftNode {
     pub(crate) fn record_tick(&mut self, cx: &mut Context) {
         let is_pause = self.was_paused(cx);
         let allowed_ms =
-            self.pause_detector.last_tick_ms + LATE_HEARTBEAT_TICKS * cx.config.tick_ms;
-        if cx.now_ms > allowed_ms && self.is_leader() && !self.is_sole_voter(cx) {
+            self.pause_detector.last_tick_ms + LATE_HEARTBEAT_TICKS * cx.settings.tick_ms;
+        if cx.now_ms > allowed_ms && self.is_leader() && !self.is_sole_voter() {
             let exceeded_ms = cx.now_ms - allowed_ms;
             cx.status.metrics().late_heartbeats.add(1);
             let notice = LogEvent::LateHeartbeat { exceeded_ms };
             cx.log(notice);
         }
         // Ticks in quick succession make up for missed ones, and say nothing about the time since the pause.
-        let is_catch_up_tick = cx.now_ms < self.pause_detector.last_tick_ms + cx.config.tick_ms / 2;
+        let is_catch_up_tick =
+            cx.now_ms < self.pause_detector.last_tick_ms + cx.settings.tick_ms / 2;
         let detector = &mut self.pause_detector;
         if is_pause {
             detector.steady_ticks = 0;
@@ -141,10 +142,10 @@ impl RaftNode {
         let ticks_needed = if self.pause_detector.is_confirmed {
             RESUME_GRACE_TICKS
         } else {
-            cx.config.election_ticks
+            cx.settings.election_ticks
         };
         let has_run_steadily =
             !self.was_paused(cx) && self.pause_detector.steady_ticks >= ticks_needed;
-        has_run_steadily || self.is_sole_voter(cx)
+        has_run_steadily || self.is_sole_voter()
     }
 }

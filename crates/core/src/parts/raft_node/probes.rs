@@ -62,7 +62,7 @@ impl RaftNode {
     /// Sends the probe to a follower again with its entries, at most once per tick.
     fn resend_probe(&mut self, cx: &Context, to: u64) {
         let resent = &mut self.resent_probes.0;
-        resent.retain(|_, at_ms| cx.now_ms < *at_ms + cx.config.tick_ms);
+        resent.retain(|_, at_ms| cx.now_ms < *at_ms + cx.settings.tick_ms);
         if !resent.contains_key(&to)
             && let Some(progress) = self.raw.raft.mut_prs().get_mut(to)
         {

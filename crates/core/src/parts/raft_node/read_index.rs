@@ -34,7 +34,7 @@ impl RaftNode {
     /// drops responses of earlier terms.
     fn is_quorum_with(&self, cx: &Context, follower: u64) -> bool {
         let conf = self.raw.store().conf_state();
-        let own = cx.config.member_id.0;
+        let own = cx.settings.member_id.0;
         let are_voters = conf.voters.contains(&own) && conf.voters.contains(&follower);
         are_voters && follower != own && conf.voters.len() <= 3 && conf.voters_outgoing.is_empty()
     }

@@ -24,7 +24,7 @@ struct ReadyWrite {
     messages: Vec<raftpb::Message>,
 }
 
-/// What a Ready brings for the other parts.
+/// The content of a Ready that concerns the other parts.
 pub(crate) struct ReadyNews {
     pub(crate) role_change: Option<RoleChange>,
     /// Responses to ReadIndex requests: the id of each request, and its read index.
@@ -62,7 +62,7 @@ impl RaftNode {
             if let Some(batch) = self.received_snapshot.hold_back(batch) {
                 match write.snapshot {
                     Some(position) => self.save_received_snapshot(cx, position, batch),
-                    None => cx.actions.persist.push(batch),
+                    None => cx.output.persist.push(batch),
                 }
             }
         }
@@ -85,9 +85,9 @@ impl RaftNode {
     pub(crate) fn finish_syncs(&mut self, cx: &mut Context, backend: &Backend, ticket: u64) {
         let synced = self.pending_syncs.finish(ticket, cx.now_ms);
         for message in synced.messages {
-            push_message(&mut cx.actions.send, message);
+            push_message(&mut cx.output.send, message);
         }
-        cx.actions.release_log = synced.release.or(cx.actions.release_log);
+        cx.output.release_log = synced.release.or(cx.output.release_log);
         if let Some(number) = synced.ready {
             self.raw.on_persist_ready(number);
         }
@@ -149,7 +149,7 @@ impl RaftNode {
         let commits_removal = self.pending_removals.scan_committed(
             self.raw.store(),
             self.raw.raft.raft_log.committed,
-            cx.config.member_id.0,
+            cx.settings.member_id.0,
             self.pending_syncs.next_ticket(),
         );
         let mut delayed_messages = self.send(cx, stores, messages, false, &may_send);
@@ -177,7 +177,7 @@ impl RaftNode {
     /// Records a saved WAL snapshot in the log. Once that is durable, the older segments are released.
     pub(crate) fn write_snapshot_mark(&mut self, cx: &mut Context, mark: SnapshotMark) {
         let ticket = self.pending_syncs.allocate_ticket();
-        cx.actions.persist.push(Batch {
+        cx.output.persist.push(Batch {
             ticket,
             entries: Vec::new(),
             hard_state: None,

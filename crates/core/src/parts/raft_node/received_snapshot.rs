@@ -24,7 +24,7 @@
 //!
 //! A received database needs no image. It gets its final name when it is completely synced, including the applied index
 //! and term. An image gets its name at the same point: before raft knows of the snapshot. The received database then
-//! replaces the old one with a single rename. `image/received.rs` has the names and the work on these files.
+//! replaces the old one with a single rename. `driver/image/received.rs` has the names and the work on these files.
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_backend::Backend;
@@ -35,8 +35,8 @@ use raft::eraftpb::Snapshot;
 
 use super::RaftNode;
 use crate::ClusterMember;
-use crate::actions::{SnapshotInstall, SnapshotToSave};
 use crate::memory_log::EntryId;
+use crate::output::{SnapshotInstall, SnapshotToSave};
 use crate::parts::context::Context;
 use crate::raft_conversion::conf_state_from_raft;
 
@@ -138,7 +138,7 @@ impl RaftNode {
         // The file lists no members: the received database has them, and those known here may be outdated.
         let body = snapshot_body(index, term, conf_state, &[]);
         self.received_snapshot.saving = Some((position, vec![batch]));
-        cx.actions
+        cx.output
             .save_snapshots
             .push(SnapshotToSave { index, term, body });
     }
@@ -155,7 +155,7 @@ impl RaftNode {
         let Some(batches) = self.received_snapshot.finish_saving(position) else {
             return false;
         };
-        cx.actions.persist.extend(batches);
+        cx.output.persist.extend(batches);
         true
     }
 
@@ -169,7 +169,7 @@ impl RaftNode {
         self.received_snapshot.installing = Some(position);
         // A defragmentation under way must not put the old state back in the place of the new one.
         backend.release_path();
-        cx.actions.install = Some(SnapshotInstall { index, term });
+        cx.output.install = Some(SnapshotInstall { index, term });
     }
 
     /// Keeps the key index of the received snapshot at `index` for its installation, if raft has accepted that snapshot.

@@ -3,7 +3,7 @@ use quorate_proto::raftpb;
 use raft::RawNode;
 use raft::eraftpb::{ConfChangeV2, ConfState};
 
-use crate::config::Config;
+use crate::Settings;
 use crate::memory_log::MemoryLog;
 
 /// The log after recovery, or after it was created.
@@ -20,18 +20,18 @@ pub struct RecoveredLog {
 }
 
 /// Returns raft's settings for a member that has applied the entries up to the index `applied`.
-pub(super) fn raft_config(config: &Config, applied: u64) -> raft::Config {
+pub(super) fn raft_config(settings: &Settings, applied: u64) -> raft::Config {
     raft::Config {
-        id: config.member_id.0,
-        election_tick: config.election_ticks,
+        id: settings.member_id.0,
+        election_tick: settings.election_ticks,
         heartbeat_tick: 1,
         applied,
-        max_size_per_msg: config.batch_bytes,
-        max_inflight_msgs: config.bounds.inflight_messages,
+        max_size_per_msg: settings.batch_bytes,
+        max_inflight_msgs: settings.thresholds.inflight_messages,
         check_quorum: true,
-        pre_vote: config.pre_vote,
-        max_committed_size_per_ready: config.batch_bytes,
-        max_uncommitted_size: config.bounds.uncommitted_bytes,
+        pre_vote: settings.pre_vote,
+        max_committed_size_per_ready: settings.batch_bytes,
+        max_uncommitted_size: settings.thresholds.uncommitted_bytes,
         ..raft::Config::default()
     }
 }

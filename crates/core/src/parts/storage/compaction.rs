@@ -6,7 +6,7 @@ use quorate_mvcc::CompactionJob;
 use quorate_proto::etcdserverpb as pb;
 
 use super::Storage;
-use crate::actions::LogEvent;
+use crate::output::LogEvent;
 use crate::parts::context::Context;
 use crate::parts::next_step::OwnRequest;
 use crate::parts::raft_node::RaftNode;
@@ -137,14 +137,14 @@ impl Storage {
         match self.compactions.take_next(durable.index) {
             NextCompaction::None => {}
             NextCompaction::AfterFlush => self.start_flush(cx, backend),
-            NextCompaction::Run(job) => cx.actions.compact = Some(job),
+            NextCompaction::Run(job) => cx.output.compact = Some(job),
         }
     }
 
     /// See [`Member::handle_compacted`](crate::Member::handle_compacted).
     pub(crate) fn handle_compacted(&mut self, cx: &mut Context, backend: &Backend) {
         let results = self.compactions.finish();
-        cx.actions.replies.extend(results);
+        cx.output.replies.extend(results);
         self.start_compaction(cx, backend);
     }
 
@@ -152,7 +152,7 @@ impl Storage {
     /// compaction of the new stores.
     pub(super) fn reset_compactions(&mut self, cx: &mut Context, stores: &Stores) {
         let results = self.compactions.reset();
-        cx.actions.replies.extend(results);
+        cx.output.replies.extend(results);
         self.resume_compaction(cx, stores);
     }
 

@@ -14,7 +14,7 @@ const IDLE_FLUSH_MS: u64 = 5_000;
 /// Rate of writes that fills a worthwhile commit during the time that little data waits for a flush.
 const WORTHWHILE_BYTES_PER_MS: u64 = 256;
 /// Smallest size of the unflushed data from which on entries of other members are held back, in bytes, unless
-/// [`Bounds::backlog_bytes`](crate::Bounds::backlog_bytes) is lower.
+/// [`Thresholds::backlog_bytes`](crate::Thresholds::backlog_bytes) is lower.
 const FAR_BEHIND_BYTES_MIN: u64 = 16 << 20;
 
 /// State of the last flush.
@@ -22,16 +22,13 @@ const FAR_BEHIND_BYTES_MIN: u64 = 16 << 20;
 pub(super) struct FlushState {
     pub(super) is_running: bool,
     started_ms: u64,
-    /// Milliseconds between flushes of little data.
-    small_interval_ms: u64,
 }
 
 impl FlushState {
-    pub(super) fn new(now_ms: u64, small_interval_ms: u64) -> Self {
+    pub(super) fn new(now_ms: u64) -> Self {
         Self {
             is_running: false,
             started_ms: now_ms,
-            small_interval_ms,
         }
     }
 }
@@ -41,8 +38,8 @@ impl Storage {
     /// is longer if few or no rows are unflushed, unless a compaction waits. A forced snapshot does not wait for it.
     pub(crate) fn flush_when_due(&mut self, cx: &mut Context, backend: &Backend) {
         let pending = backend.pending_bytes();
-        let interval_ms = cx.config.flush_interval_ms;
-        let is_much = pending >= cx.thresholds.flush_soon_bytes;
+        let interval_ms = cx.settings.flush_interval_ms;
+        let is_much = pending >= cx.settings.thresholds.flush_soon_bytes;
         let quiet_interval_ms = || {
             let file_interval_ms = backend.worthwhile_commit_bytes() / WORTHWHILE_BYTES_PER_MS;
             interval_ms.max(file_interval_ms)
@@ -50,7 +47,7 @@ impl Storage {
         let interval_ms = if is_much || self.compactions.has_waiting() {
             interval_ms
         } else if pending > 0 {
-            quiet_interval_ms().max(self.flush.small_interval_ms)
+            quiet_interval_ms().max(cx.settings.small_flush_interval_ms)
         } else {
             quiet_interval_ms().max(IDLE_FLUSH_MS)
         };
@@ -70,21 +67,21 @@ impl Storage {
         if let Some(job) = backend.freeze() {
             self.flush.is_running = true;
             self.flush.started_ms = cx.now_ms;
-            cx.actions.flush = Some(job);
+            cx.output.flush = Some(job);
         }
     }
 }
 
 /// Returns true if so much is unflushed that new proposals must wait.
 pub(crate) fn is_flush_behind(cx: &Context, backend: &Backend) -> bool {
-    let unflushed_max = cx.config.bounds.unflushed_flushes * cx.config.flush_bytes;
+    let unflushed_max = cx.settings.thresholds.unflushed_flushes * cx.settings.flush_bytes;
     backend.pending_bytes() > unflushed_max
 }
 
 /// See [`Member::is_flush_far_behind`](crate::Member::is_flush_far_behind).
 pub(crate) fn is_flush_far_behind(cx: &Context, backend: &Backend) -> bool {
-    let flushes = cx.config.bounds.unflushed_flushes.saturating_mul(2);
-    let bytes_max = flushes.saturating_mul(cx.config.flush_bytes);
-    let bytes_min = FAR_BEHIND_BYTES_MIN.min(cx.config.bounds.backlog_bytes as u64);
+    let flushes = cx.settings.thresholds.unflushed_flushes.saturating_mul(2);
+    let bytes_max = flushes.saturating_mul(cx.settings.flush_bytes);
+    let bytes_min = FAR_BEHIND_BYTES_MIN.min(cx.settings.thresholds.backlog_bytes as u64);
     backend.pending_bytes() > bytes_max.max(bytes_min)
 }

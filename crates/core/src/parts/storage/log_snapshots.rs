@@ -1,9 +1,9 @@
 //! WAL snapshots: small files after which older log segments are removed.
 use super::Storage;
 use crate::Stores;
-use crate::actions::{LogEvent, SnapshotToSave};
+use crate::output::{LogEvent, SnapshotToSave};
 use crate::parts::context::Context;
-use crate::parts::raft_node::{RaftNode, snapshot_body};
+use crate::parts::raft_node::{self, RaftNode};
 use crate::raft_conversion::conf_state_from_raft;
 
 /// Position of the last snapshot, and the reasons for the next snapshot.
@@ -56,9 +56,13 @@ impl Storage {
         let entries = durable.index.saturating_sub(self.log_snapshots.last_index);
         let forced = self.log_snapshots.forced;
         let is_forced = forced.is_some_and(|index| durable.index >= index) && entries > 0;
-        let log_bytes_max = cx.config.bounds.snapshot_log_bytes.min(cx.log_room_bytes());
+        let log_bytes_max = cx
+            .settings
+            .thresholds
+            .snapshot_log_bytes
+            .min(cx.log_room_bytes());
         let due = is_forced
-            || entries > cx.config.snapshot_count
+            || entries > cx.settings.snapshot_count
             || entries > 0 && self.log_snapshots.log_bytes > log_bytes_max;
         // The snapshot stores the current configuration, so it must wait until the last change of it is durable.
         if self.log_snapshots.is_saving
@@ -70,7 +74,7 @@ impl Storage {
         }
         let members: Vec<_> = stores.cluster.members().collect();
         let conf_state = conf_state_from_raft(node.store().conf_state());
-        let body = snapshot_body(durable.index, durable.term, conf_state, &members);
+        let body = raft_node::snapshot_body(durable.index, durable.term, conf_state, &members);
         cx.log(LogEvent::SnapshotTriggered {
             index: durable.index,
             before: self.log_snapshots.last_index,
@@ -81,7 +85,7 @@ impl Storage {
             .take_if(|index| *index <= durable.index);
         self.log_snapshots.is_saving = true;
         self.log_snapshots.log_bytes = 0;
-        cx.actions.save_snapshots.push(SnapshotToSave {
+        cx.output.save_snapshots.push(SnapshotToSave {
             index: durable.index,
             term: durable.term,
             body,

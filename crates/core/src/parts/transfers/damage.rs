@@ -3,8 +3,8 @@ use quorate_backend::Backend;
 use quorate_proto::MemberId;
 
 use super::Transfers;
-use crate::actions::LogEvent;
 use crate::condition::Condition;
+use crate::output::LogEvent;
 use crate::parts::context::Context;
 use crate::parts::peers::Peers;
 use crate::parts::raft_node::RaftNode;

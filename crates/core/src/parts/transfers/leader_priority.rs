@@ -9,7 +9,7 @@ use quorate_proto::MemberId;
 
 use super::Transfers;
 use super::damage::is_unfit_to_lead;
-use crate::actions::LogEvent;
+use crate::output::LogEvent;
 use crate::parts::context::Context;
 use crate::parts::peers::Peers;
 use crate::parts::raft_node::RaftNode;
@@ -65,7 +65,7 @@ impl Transfers {
         // A healthy member has the entries that were committed at the previous check.
         let required_index = self.priorities.next_check_index;
         self.priorities.next_check_index = node.committed();
-        self.priorities.next_check_ms = cx.now_ms + cx.config.election_timeout_ms();
+        self.priorities.next_check_ms = cx.now_ms + cx.settings.election_timeout_ms();
         if node.is_leader() {
             self.track_health(cx, node, &stores.cluster, peers, required_index);
             self.hand_over_to_preferred(cx, node, peers);
@@ -80,7 +80,7 @@ impl Transfers {
     fn ask_to_lead(&mut self, cx: &mut Context, node: &mut RaftNode) {
         self.delay_next_transfer(cx);
         node.request_leadership();
-        let to = cx.config.member_id.0;
+        let to = cx.settings.member_id.0;
         cx.log(LogEvent::PreferredLeader { to });
     }
 
@@ -168,7 +168,7 @@ impl Transfers {
         // This member does not ask if it has recently transferred leadership away, or if a connected voter has a higher
         // priority.
         let gave_up_leadership =
-            recent_transfer(cx, node).is_some_and(|(from, _)| from == cx.config.member_id);
+            recent_transfer(cx, node).is_some_and(|(from, _)| from == cx.settings.member_id);
         let is_better =
             |id| self.priority_of(cx, id) > self.priorities.own && peers.active().is_active(id);
         let mut voters = stores.cluster.voters().map(|voter| MemberId(voter.id));
@@ -188,7 +188,7 @@ impl Transfers {
     }
 
     fn priority_of(&self, cx: &Context, id: MemberId) -> i64 {
-        match id == cx.config.member_id {
+        match id == cx.settings.member_id {
             true => self.priorities.own,
             false => self.priorities.others.get(&id).copied().unwrap_or(0),
         }
@@ -201,5 +201,5 @@ fn recent_transfer(cx: &Context, node: &RaftNode) -> Option<(MemberId, u64)> {
 }
 
 fn scaled_ms(cx: &Context, seconds: u64) -> u64 {
-    seconds * cx.config.election_timeout_ms().min(1_000)
+    seconds * cx.settings.election_timeout_ms().min(1_000)
 }

@@ -7,7 +7,7 @@
 //! - Time each turn of the event loops, and log those above 100 ms (`insight/src/stalls/turns.rs`, `node/src/report/turns.rs`,
 //!   `frontend/src/api_server/turns.rs`; on `conn` and `engine`).
 //! - Sum the version sizes in the key index (`mvcc/src/inspect.rs`, `insight/src/space.rs`; on the blocking pool).
-//! - Track each proposal's author, and report it with the resulting revision (`core/src/member/own_revisions.rs`; on `engine`).
+//! - Track each proposal's author, and report it with the resulting revision (`core/src/parts/proposals/own_revisions.rs`; on `engine`).
 //! - Write that revision's audit line, and remember its author (`node/src/extras/insight/revisions.rs`; on `engine`).
 //! - Turn the member's notices into events (`node/src/extras/insight/events.rs`; on `engine`).
 //! - Join the deletions of all revisions into events (`insight/src/deletions/follower.rs`, `node/src/extras/insight/deletions.rs`; on `jobs`).

@@ -1,4 +1,4 @@
-//! Reads entries from the WAL for followers that lag behind. `core/src/member/catch_up.rs` decides which.
+//! Reads entries from the WAL for followers that lag behind. `core/src/parts/raft_node/catch_up.rs` decides which.
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! Finds out whether a restart would still find the WAL and the database.
 //!
 //! Every second, the `disk-watch` thread compares the open WAL segment and database with their paths. After a loss the member is suspended:
-//! it accepts no writes and does not vote, but keeps its files open (`core/src/member/suspension.rs`).
+//! it accepts no writes and does not vote, but keeps its files open (`core/src/parts/guard/suspension.rs`).
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;

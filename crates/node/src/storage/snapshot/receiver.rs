@@ -4,7 +4,7 @@
 //!    Rows are decoded, and the thread `fill` loads them into a new database and a new key index while they arrive. `deliver`
 //!    syncs the file, and names it after its log index.
 //! 2. [`SnapshotReceiver::receive`] queues the raft message and the key index for the raft loop.
-//! 3. If raft accepts it, the member records it in the log (`core/src/member/received_snapshot.rs`). The raft loop then calls
+//! 3. If raft accepts it, the member records it in the log (`core/src/parts/raft_node/received_snapshot.rs`). The raft loop then calls
 //!    [`SnapshotReceiver::install`], which puts the new database in the place of the old one, and restores all stores from it.
 //! 4. The raft loop passes the stores to `Member::handle_installed`, and the old ones to [`SnapshotReceiver::finish_install`].
 use std::io;

@@ -1,7 +1,7 @@
 //! The leader's side of a snapshot: encodes the database for the transport.
 //!
 //! 1. `PeerConnections::perform` hands each `MsgSnap` to the transport, with its read transaction from the member's
-//!    `Actions::images`. The transaction does not see later writes.
+//!    `Output::images`. The transaction does not see later writes.
 //! 2. The transport (`transport/src/outbound/snapshot.rs`) calls `open` on the thread `image`. It reads the encoded bytes while it
 //!    sends them.
 use std::io::{self, Read};

@@ -2,7 +2,7 @@
 use quorate_proto::MemberId;
 
 use super::ADVICE;
-use crate::actions::FailureKind;
+use crate::output::FailureKind;
 use crate::parts::context::Context;
 use crate::parts::guard::introductions::LineageCheck;
 use crate::parts::guard::{DataGuard, View};
@@ -20,13 +20,13 @@ impl DataGuard {
                     false
                 }
                 // The comparison is still awaited. Only a member that has not published itself yet stops without it.
-                LineageCheck::Pending => is_unpublished && self.may_be_stopped_by(cx, view, id),
+                LineageCheck::Pending => is_unpublished && self.may_be_stopped_by(view, id),
                 // Only the list is left as evidence. A member that has lost all data may know none of its cluster's
                 // current members, so it also stops for an unknown peer whose cluster has its own quorum and may have a
                 // leader.
                 LineageCheck::Inconclusive => {
                     let has_live_cluster = evidence.has_own_quorum && self.may_have_leader(id);
-                    self.may_be_stopped_by(cx, view, id) || (is_unpublished && has_live_cluster)
+                    self.may_be_stopped_by(view, id) || (is_unpublished && has_live_cluster)
                 }
             };
             if must_stop && !self.data_loss.is_new_history && !cx.has_failed() {
@@ -70,10 +70,10 @@ impl DataGuard {
         if self.data_loss.has_rejected_learner {
             why.push_str(", with the highest --max-learners that the cluster has had");
         }
-        if view.node.is_sole_voter(cx) || self.data_loss.is_unpublished {
+        if view.node.is_sole_voter() || self.data_loss.is_unpublished {
             return cx.fail_member(kind, why);
         }
-        let at_ms = cx.now_ms + cx.config.election_timeout_ms() / 2;
+        let at_ms = cx.now_ms + cx.settings.election_timeout_ms() / 2;
         self.data_loss
             .scheduled_failure
             .get_or_insert((at_ms, kind, why));

@@ -3,9 +3,9 @@ use quorate_proto::MemberId;
 
 use super::{Acquaintance, LineageCheck};
 use crate::Cluster;
-use crate::actions::LogEvent;
 use crate::condition::IgnoredPeer;
 use crate::history::{Custody, LineageSummary};
+use crate::output::LogEvent;
 use crate::parts::context::Context;
 use crate::parts::guard::{DataGuard, View};
 
@@ -56,15 +56,10 @@ impl DataGuard {
 
     /// Returns true if a peer's data can stop this member although it has a quorum. An unlisted peer stops only a sole voter
     /// without writes, which is what the first member of a grown cluster becomes when it loses its disk.
-    pub(in crate::parts::guard) fn may_be_stopped_by(
-        &self,
-        cx: &Context,
-        view: View<'_>,
-        id: u64,
-    ) -> bool {
+    pub(in crate::parts::guard) fn may_be_stopped_by(&self, view: View<'_>, id: u64) -> bool {
         self.introductions.is_none()
             || view.stores.cluster.member(id).is_some()
-            || (view.node.is_sole_voter(cx) && self.is_blank(view))
+            || (view.node.is_sole_voter() && self.is_blank(view))
     }
 
     /// Returns true if this member may have to yield to a peer that has another lineage and a leader. It never does
@@ -161,7 +156,7 @@ impl DataGuard {
             && let Some(peer) = state.peer(id, members)
         {
             peer.set_url(url);
-            state.ask(id, cx.now_ms, cx.config.tick_ms);
+            state.ask(id, cx.now_ms, cx.settings.tick_ms);
         }
     }
 

@@ -19,12 +19,12 @@ use crate::parts::guard::{DataGuard, View};
 impl DataGuard {
     /// See [`Member::handle_rejection`](crate::Member::handle_rejection).
     pub(crate) fn handle_rejection(&mut self, cx: &Context, cluster: &Cluster, from: MemberId) {
-        if !cluster.is_removed(cx.config.member_id.0)
+        if !cluster.is_removed(cx.settings.member_id.0)
             && let Some(state) = &mut self.introductions
             && let Some(peer) = state.peer(from.0, cluster.members().count())
         {
             peer.has_rejected = true;
-            state.ask(from.0, cx.now_ms, cx.config.tick_ms);
+            state.ask(from.0, cx.now_ms, cx.settings.tick_ms);
         } else {
             self.is_rejected = true;
         }

@@ -1,16 +1,21 @@
-//! Actions of a member that its driver must execute: those that need threads, files or sockets.
+//! Work of a member that its driver must do, because it needs threads, files or sockets.
 use bytes::Bytes;
 use quorate_backend::{FlushJob, ReadTxn};
-use quorate_mvcc::CompactionJob;
+use quorate_mvcc::{CompactionJob, KeyIndexBuilder};
 use quorate_proto::{MemberId, raftpb};
 use quorate_wal::Batch;
 
 use crate::message_validation::RejectReason;
-use crate::{MemberChange, SubmitResult, Token};
+use crate::{
+    FeedError, FeedId, FeedReply, Lineage, ListJob, LogReadJob, LongWriteJob, MemberChange,
+    OwnRevision, SkippedRevisions, SubmitResult, Token,
+};
 
-/// Actions in the order in which they arose. The driver must execute all of them.
+/// The work that has arisen since the driver last took it, each kind in its order. The driver must do all of it.
+///
+/// Later releases add fields, which stay empty unless a setting asks for them. So always end a pattern with `..`.
 #[derive(Default)]
-pub struct Actions {
+pub struct Output {
     /// Batches to append to the write-ahead log, in order. Report the sync with [`crate::Member::handle_synced`].
     pub persist: Vec<Batch>,
     /// Results to return to callers.
@@ -46,18 +51,57 @@ pub struct Actions {
     pub fatal: Option<String>,
     /// Events for the operator's log.
     pub notices: Vec<LogEvent>,
+    /// Key index that was built while the snapshot in [`Self::install`] arrived.
+    #[doc(hidden)]
+    pub key_index: Option<KeyIndexBuilder>,
+    /// Job to run on another thread. Report its result with [`crate::Member::handle_long_write`].
+    #[doc(hidden)]
+    pub long_write: Option<LongWriteJob>,
+    /// Job to run on another thread. Report its result with [`crate::Member::handle_listed`].
+    pub list_job: Option<ListJob>,
+    /// Job to run on another thread. Report its result with [`crate::Member::handle_log_read`].
+    #[doc(hidden)]
+    pub log_read: Option<LogReadJob>,
+    /// Peers to send [`crate::Member::history_summary`] to. Report each result with [`crate::Member::handle_introduction`].
+    #[doc(hidden)]
+    pub introductions: Vec<MemberId>,
+    /// True if the member must exit, because it believes a claim that was passed to [`crate::Member::handle_rejection`].
+    #[doc(hidden)]
+    pub is_rejected: bool,
+    /// Lineage to store for the next start. It need not be durable at once.
+    #[doc(hidden)]
+    pub unstored_history: Option<Lineage>,
+    /// New revisions of this member's requests, in ascending order.
+    #[doc(hidden)]
+    pub own_revisions: Vec<OwnRevision>,
+    /// Revisions that came in a snapshot, and so are missing from `own_revisions`.
+    #[doc(hidden)]
+    pub skipped_revisions: Option<SkippedRevisions>,
+    /// Replies to [`crate::Member::request_feed`].
+    #[doc(hidden)]
+    pub feed_replies: Vec<(FeedId, Result<FeedReply, FeedError>)>,
+    /// Time since which the cluster may have had entries that this member has only just heard of.
+    ///
+    /// A leader sends only heartbeats to a follower whose responses it does not get, and these look like those of a quiet cluster.
+    #[doc(hidden)]
+    pub missed_since_ms: Option<u64>,
 }
 
-impl Actions {
+impl Output {
     /// Takes the removals out of [`Self::peers`]. Removed members learn of their removal from [`Self::send`], so close
     /// their connections after that.
     pub fn take_removed_peers(&mut self) -> Vec<PeerChange> {
-        let is_removal = |change: &mut PeerChange| matches!(change, PeerChange::Remove { .. });
-        self.peers.extract_if(.., is_removal).collect()
+        take_removals(&mut self.peers)
     }
 }
 
-/// Cause of [`Actions::fatal`].
+/// Takes the removals out of `changes`.
+pub(crate) fn take_removals(changes: &mut Vec<PeerChange>) -> Vec<PeerChange> {
+    let is_removal = |change: &mut PeerChange| matches!(change, PeerChange::Remove { .. });
+    changes.extract_if(.., is_removal).collect()
+}
+
+/// Cause of [`Output::fatal`].
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -68,7 +112,7 @@ pub enum FailureKind {
     Contradicted,
     /// A peer holds another history, and this member is the one that must give way.
     OtherHistory,
-    /// No leader has come within [`MemberOptions::leader_within_ms`](crate::MemberOptions::leader_within_ms).
+    /// No leader has come within [`Settings::leader_within_ms`](crate::Settings::leader_within_ms).
     NoLeader,
     /// The database cannot be read any more.
     Unreadable,

@@ -15,8 +15,8 @@ use std::collections::BTreeMap;
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb::{self as pb, AlarmType};
 
-use crate::corruption_check::{CorruptionMonitor, Verdict, majority_verdict};
 use crate::digest::epoch_end;
+use crate::driver::corruption_check::{CorruptionMonitor, Verdict, majority_verdict};
 use crate::has_started::HasStarted as _;
 use crate::state_summary::StateSummary;
 

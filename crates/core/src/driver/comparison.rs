@@ -6,8 +6,10 @@ use std::collections::{BTreeMap, VecDeque};
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb::{self as pb, alarm_request::AlarmAction};
 
+use crate::driver::state_check::{
+    CapturedStates, DigestResponse, StateCheck, has_unattributed_alarm,
+};
 use crate::has_started::HasStarted as _;
-use crate::state_check::{CapturedStates, DigestResponse, StateCheck, has_unattributed_alarm};
 use crate::{MemberStatus, Request, StateCapture, StateSummary, Verdict};
 
 /// Milliseconds between two requests for digests.

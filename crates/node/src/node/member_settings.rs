@@ -1,17 +1,15 @@
-//! Converts the configuration to that of the member.
+//! Converts the configuration to the settings of the member.
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use quorate_core::{Lineage, MemberOptions, Thresholds, has_new_history};
-use quorate_disk::Disk;
+use quorate_core::{Settings, Thresholds, has_new_history};
 use quorate_net::ms;
-use quorate_proto::etcdserverpb as pb;
 
 use crate::config::{AutoCompaction, Config, Gate, MemoryBudgets};
-use crate::data_dir::bootstrap::Opened;
 use crate::data_dir::options::snapshot_log_bytes;
 use crate::error::StartError;
 use crate::extras::insight::RevisionLog;
 use crate::report::metrics;
+use crate::start::OpenedDir;
 
 /// Work of a turn of the raft loop: a few milliseconds, which is much more than two switches between threads cost.
 const TURN_WORK: usize = 128 << 10;
@@ -33,18 +31,19 @@ fn small_flush_interval_ms(config: &Config) -> u64 {
     interval_ms.min(SMALL_FLUSH_MS_MAX)
 }
 
-/// Builds the configuration of `quorate_core::Member` from the flags, the ids in `opened` and the current time.
-pub(crate) fn member_config(
+/// Builds the settings of `quorate_core::Member` from the flags, the results of the startup and the current time.
+pub(crate) fn member_settings(
     config: &Config,
     budgets: &MemoryBudgets,
-    opened: &Opened,
-    is_shadow: bool,
-) -> quorate_core::Config {
+    dir: &OpenedDir,
+) -> Result<Settings, StartError> {
+    let opened = &dir.opened;
+    let is_shadow = dir.shadow.is_some();
     let unix = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
     let unix_ns = u64::try_from(unix.as_nanos() & u128::from(u64::MAX)).unwrap_or(0);
-    quorate_core::Config {
+    Ok(Settings {
         member_id: opened.member_id,
         cluster_id: opened.cluster_id,
         name: config.name.clone(),
@@ -84,25 +83,12 @@ pub(crate) fn member_config(
         strict_reconfig_check: config.strict_reconfig_check,
         downgrade_check_ms: ms(config.downgrade_check_time),
         cluster_version: config.platform().version.cluster.to_owned(),
-        bounds: bounds(config, budgets),
-    }
-}
-
-/// Builds the member's options from the flags and the results of the startup.
-pub(crate) fn member_options(
-    disk: &dyn Disk,
-    config: &Config,
-    lineage: Lineage,
-    remotes: &[pb::Member],
-    leader_within_ms: Option<u64>,
-) -> Result<MemberOptions, StartError> {
-    Ok(MemberOptions {
-        history: Some(lineage),
-        remotes: remotes.to_vec(),
-        is_new_history: has_new_history(disk, &config.data_dir)
+        history: Some(dir.lineage.clone()),
+        remotes: dir.remotes.clone(),
+        is_new_history: has_new_history(&*dir.disk, &config.data_dir)
             .map_err(StartError::FindHistoryMark)?,
         expects_member_lists: true,
-        leader_within_ms,
+        leader_within_ms: dir.leader_within_ms,
         rejoins: config.healing().rejoins,
         keeps_authors: RevisionLog::is_wanted(config),
         has_priority_requests: config.feature_gates.is_enabled(Gate::PriorityRequest),
@@ -115,15 +101,15 @@ pub(crate) fn member_options(
         has_list_jobs: true,
         reads_wal: true,
         stopwatch: metrics::stopwatch(config),
-        thresholds: Thresholds::default(),
+        thresholds: thresholds(config, budgets),
     })
 }
 
 /// Returns the limits of the Raft loop: the defaults, lowered to fit the memory budgets.
-fn bounds(config: &Config, budgets: &MemoryBudgets) -> quorate_core::Bounds {
-    let defaults = quorate_core::Bounds::default();
+fn thresholds(config: &Config, budgets: &MemoryBudgets) -> Thresholds {
+    let defaults = Thresholds::default();
     let batch_bytes = usize::try_from(BATCH_BYTES).unwrap_or(usize::MAX);
-    quorate_core::Bounds {
+    Thresholds {
         unflushed_flushes: budgets.unflushed as u64 / flush_bytes(budgets),
         uncommitted_bytes: budgets.uncommitted as u64,
         inflight_messages: defaults
@@ -158,11 +144,11 @@ mod tests {
         };
         let budgets = MemoryBudgets::new(16 << 30, config.max_request_bytes);
         // Followers get older entries from the WAL.
-        let expected = quorate_core::Bounds {
+        let expected = Thresholds {
             catchup_bytes: 16 << 20,
             ..Default::default()
         };
-        assert_eq!(bounds(&config, &budgets), expected);
+        assert_eq!(thresholds(&config, &budgets), expected);
         let options = bootstrap_options(&config, &budgets, Start::Restart);
         // Only the cache of values grows with the memory.
         let backend = quorate_backend::Options {

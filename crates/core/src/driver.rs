@@ -1,0 +1,8 @@
+//! Code that the drivers of a member share: the server, the command line and the simulator. A member calls none of it.
+pub(crate) mod admission;
+pub(crate) mod comparison;
+pub(crate) mod corruption_check;
+pub(crate) mod image;
+pub(crate) mod lag_watchdog;
+pub(crate) mod replacement;
+pub(crate) mod state_check;

@@ -3,6 +3,7 @@
 mod crates;
 mod library;
 mod metrics;
+mod parts;
 mod repository;
 mod sources;
 mod tree;
@@ -27,6 +28,7 @@ const RULES: &[Rule] = &[
     crates::check_test_binaries,
     library::check_lib_files,
     metrics::metrics_come_from_the_table,
+    parts::parts_use_only_earlier_parts,
     sources::check_whitespace,
     sources::check_file_lengths,
     sources::check_names,

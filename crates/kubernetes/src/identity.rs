@@ -78,6 +78,11 @@ impl Identity {
     }
 }
 
+/// Returns true if Kubernetes has encrypted a stored value.
+pub fn is_encrypted(value: &[u8]) -> bool {
+    value.starts_with(b"k8s:enc:")
+}
+
 /// Returns true if a stored value is an object whose deletion has begun.
 pub fn is_terminating(value: &[u8]) -> bool {
     // A member asks this of most values that it stores, and parsing JSON takes far longer than a search.

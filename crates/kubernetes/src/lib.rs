@@ -26,7 +26,7 @@ mod time;
 mod wire;
 mod yaml;
 
-pub use identity::{Identity, is_terminating};
+pub use identity::{Identity, is_encrypted, is_terminating};
 pub use keys::{Container, ObjectKey, Registry};
 pub use needs::Need;
 pub use object::{Decoded, Secrets, View, decode, decode_as, decode_at, decode_within};

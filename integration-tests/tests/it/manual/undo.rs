@@ -175,6 +175,45 @@ fn undo_of_a_running_deletion_brings_back_what_is_deleted_after_the_stop() {
 }
 
 #[test]
+fn rest_of_a_stopped_deletion_is_undone_only_in_its_namespace_and_not_for_ever() {
+    let _turn = share_machine();
+    let site = Site::start(1);
+    let output = site.sh(
+        r#"object() { quoratectl put /registry/$1 "{\"metadata\":{\"uid\":\"$1\"${2-}}}"; }
+        for path in namespaces/shop secrets/other/s secrets/shop/unwanted; do object $path; done
+        object secrets/shop/ending ',"deletionTimestamp":"t"'
+        quoratectl put /registry/secrets/shop/encrypted k8s:enc:intact
+        object secrets/shop/young
+        object namespaces/shop ',"deletionTimestamp":"t"'
+        quoratectl put /registry/secrets/shop/encrypted k8s:enc:terminating
+        quoratectl del /registry/secrets/shop/encrypted
+        quoratectl del /registry/secrets/shop/ending
+        finish_pass() {
+            while quoratectl get /registry/namespaces/shop | grep -q deletionTimestamp; do sleep 0.05; done
+            for path in other/s shop/young; do quoratectl del /registry/secrets/$path; done
+            until [ -e done ]; do
+                for path in ending unwanted; do quoratectl del /registry/secrets/shop/$path; done
+                sleep 0.2
+            done
+        }
+        finish_pass > /dev/null &
+        timeout 50 quoratectl undo /registry/ --only-deleted --to-revision 7 --yes || echo failed
+        touch done
+        wait"#,
+    );
+    assert_has(
+        &output,
+        &[
+            "shop/unwanted was deleted or replaced again",
+            "Keys rolled back",
+        ],
+    );
+    let keys = site.sh(ALL_KEYS);
+    assert_has(&keys, &["shop/young", "k8s:enc:intact"]);
+    assert!(!keys.contains("other/s"), "{keys}");
+}
+
+#[test]
 fn deleted_keys_that_somebody_has_written_since_stay_as_they_are() {
     let _turn = share_machine();
     let mut site = Site::start(1);

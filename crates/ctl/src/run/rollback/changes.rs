@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_client::RetryPolicy;
+use quorate_insight::selection::Selection;
 use quorate_kubernetes::{Registry, Written, is_terminating};
 use quorate_proto::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
 use quorate_proto::mvccpb::KeyValue;
@@ -50,8 +51,8 @@ pub(super) struct Changes<File = ChangeReader> {
     pub(super) counts: Counts,
     /// True if the selection has a key in any of the compared states.
     pub(super) has_keys: bool,
-    /// True if a namespace or a definition that is being deleted becomes intact again.
-    pub(super) stops_deletion: bool,
+    /// The keys of each namespace or definition that is being deleted, and becomes intact again.
+    pub(super) stopped: Vec<Selection>,
     /// Warnings about what does not come back, or may be unwanted.
     pub(super) warnings: Vec<String>,
     /// The objects of Kubernetes, whose order matters, with their positions in `object_file`.
@@ -89,6 +90,10 @@ impl Changes {
                     if lists_all {
                         report.list_kept(&key);
                     }
+                    continue;
+                }
+                Verdict::Abandoned => {
+                    report.warn_of_loss(&key);
                     continue;
                 }
                 Verdict::Restore(old) => old,
@@ -134,7 +139,7 @@ impl Changes<ChangeWriter> {
         Self {
             counts: Counts::default(),
             has_keys: false,
-            stops_deletion: false,
+            stopped: Vec::new(),
             warnings: Vec::new(),
             objects: Vec::new(),
             positions: Vec::new(),
@@ -154,8 +159,10 @@ impl Changes<ChangeWriter> {
         let container = registry
             .parse(&key)
             .and_then(|object| object.as_container());
-        self.stops_deletion |=
-            container.is_some() && now.as_ref().is_some_and(|kv| is_terminating(&kv.value));
+        if now.as_ref().is_some_and(|kv| is_terminating(&kv.value)) {
+            let keys = container.map(|container| Selection::Container(registry.clone(), container));
+            self.stopped.extend(keys);
+        }
         let either = old.as_ref().or(now.as_ref());
         let object = either.and_then(|kv| Written::of(registry, &key, &kv.value, now.is_none()));
         let change = Change {
@@ -176,7 +183,7 @@ impl Changes<ChangeWriter> {
         Ok(Changes {
             counts: self.counts,
             has_keys: self.has_keys,
-            stops_deletion: self.stops_deletion,
+            stopped: self.stopped,
             warnings: self.warnings,
             objects: self.objects,
             positions: self.positions,

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_insight::text::escape;
 use quorate_kubernetes::Identity;
 
 use super::change_file::{Change, ChangeReader};
@@ -57,9 +56,7 @@ pub(super) async fn write_again(
     }
     show_progress("");
     for key in lost {
-        writer
-            .report
-            .warn(format!("{} was deleted or replaced again", escape(&key)));
+        writer.report.warn_of_loss(&key);
     }
     Ok(())
 }

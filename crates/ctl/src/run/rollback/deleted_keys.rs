@@ -23,7 +23,7 @@ pub(super) struct DeletedKeys<File = ChangeReader> {
     /// Last revision whose deletions are undone.
     until: i64,
     /// Last revision that was read.
-    read_until: i64,
+    pub(super) read_until: i64,
     keys: BTreeMap<Bytes, Deleted>,
     /// Number of deletions that are left out, because their keys had a lease.
     pub(super) with_lease: u64,
@@ -35,8 +35,10 @@ pub(super) struct DeletedKeys<File = ChangeReader> {
 pub(super) struct Deleted {
     /// Position of its last version in the file, if that is newer than the target.
     position: Option<u64>,
-    /// Number of its deletions that have begun after the target.
+    /// Number of its deletions that have begun after the target, or since [`DeletedKeys::count_anew`].
     pub(super) count: usize,
+    /// Revision in which the first of the deleted objects was created; 0 if that is unknown.
+    pub(super) first_created: i64,
     /// True if it was created and deleted again after the last revision that is undone.
     pub(super) is_deleted_again: bool,
 }
@@ -61,7 +63,11 @@ impl Visitor for DeletedKeys<Outcome<ChangeWriter>> {
         }
         // A copy of the key lets go of the response that it came in.
         let key = Bytes::copy_from_slice(&change.kv.key);
-        let deleted = self.keys.entry(key).or_default();
+        let first_created = change.previous.as_ref().map_or(0, |kv| kv.create_revision);
+        let deleted = self.keys.entry(key).or_insert(Deleted {
+            first_created,
+            ..Deleted::default()
+        });
         deleted.count += usize::from(begins_deletion);
         let is_newer = |kv: &KeyValue| begins_deletion && kv.mod_revision > self.target;
         let (Some(last), Ok(file)) = (change.previous.filter(is_newer), &mut self.file) else {
@@ -138,6 +144,13 @@ impl DeletedKeys {
         }
         let warning = format!("keys that were deleted again later may come back too. {gap}");
         Ok((deleted, Some(warning)))
+    }
+
+    /// Counts the deletions of each key from now on.
+    pub(super) fn count_anew(&mut self) {
+        for deleted in self.keys.values_mut() {
+            deleted.count = 0;
+        }
     }
 
     /// Returns the smallest key after `previous`.

@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use quorate_archive::Target;
 use quorate_insight::selection::Selection;
-use quorate_kubernetes::{Identity, is_terminating};
+use quorate_kubernetes::{Identity, is_encrypted, is_terminating};
 use quorate_proto::mvccpb::KeyValue;
 
 use super::arguments::Wanted;
-use super::deleted_keys::DeletedKeys;
+use super::deleted_keys::{Deleted, DeletedKeys};
 use super::last_deletion::LastDeletion;
 use super::pages::{Origin, Pages};
 use super::report::Report;
@@ -15,8 +15,8 @@ use super::{old_state, snapshot_file};
 use crate::failure::{Failure, Outcome};
 use crate::run::invocation::Connected;
 
-/// Most deletions of a key that one command undoes. A controller that deletes it more often has a reason.
-const DELETIONS_MAX: usize = 3;
+/// Most deletions of a key that are undone after a deletion was stopped. A controller that deletes it more often has a reason.
+const DELETIONS_MAX: usize = 2;
 
 /// The earlier states that are compared with the current one.
 pub(super) struct Earlier<'a> {
@@ -29,10 +29,18 @@ pub(super) struct Earlier<'a> {
     until: Option<Pages<'a>>,
     /// The deletions, if only these are undone. A snapshot file has none.
     deleted: Option<DeletedKeys>,
-    /// True if the keys have been written once, and only the rest of a stopped deletion is undone.
-    is_follow_up: bool,
+    /// Set once the keys have been written, if only the rest of a stopped deletion is undone.
+    stopped: Option<Stopped>,
     /// The key that was judged last.
     previous: Option<Bytes>,
+}
+
+/// The deletions of namespaces and definitions that the command has stopped.
+struct Stopped {
+    /// The keys of each.
+    containers: Vec<Selection>,
+    /// Revision at which they were still running.
+    revision: i64,
 }
 
 /// The decision about a key.
@@ -41,6 +49,8 @@ pub(super) enum Verdict {
     Unchanged,
     /// It was changed again, and stays as it is.
     Superseded,
+    /// It is deleted each time that it comes back.
+    Abandoned,
     /// It goes back to this version, or is deleted if there is none.
     Restore(Option<KeyValue>),
 }
@@ -106,7 +116,7 @@ impl<'a> Earlier<'a> {
             only_deleted,
             until: None,
             deleted: None,
-            is_follow_up: false,
+            stopped: None,
             previous: None,
         }
     }
@@ -126,12 +136,25 @@ impl<'a> Earlier<'a> {
         self.deleted.is_some() && self.until_revision.is_none()
     }
 
-    /// Begins again, for the keys of the target that have been deleted since the last comparison.
-    pub(super) fn follow_up(self, selection: &Selection) -> Self {
-        Self {
-            is_follow_up: true,
-            ..self.select(selection)
+    /// Limits all further comparisons to the rest of the deletions of these namespaces and definitions.
+    pub(super) fn follow_up(&mut self, containers: Vec<Selection>) {
+        if let Some(deleted) = &mut self.deleted {
+            deleted.count_anew();
+            let revision = deleted.read_until;
+            self.stopped = Some(Stopped {
+                containers,
+                revision,
+            });
         }
+    }
+
+    /// Returns the current state: that at the last deletion that was read, or else the newest one.
+    pub(super) fn current(&self, ctx: &'a Connected, selection: &Selection) -> Pages<'a> {
+        let revision = self
+            .deleted
+            .as_ref()
+            .map_or(0, |deleted| deleted.read_until);
+        Pages::new(ctx, Origin::Current, selection, revision)
     }
 
     /// Reads the deletions up to the present, if only these are undone. Returns the warnings about those that are left out.
@@ -145,7 +168,7 @@ impl<'a> Earlier<'a> {
         };
         let (deleted, gap) = deleted.read_on(ctx, selection).await?;
         let mut warnings = Vec::from_iter(gap);
-        if deleted.with_lease > 0 && !self.is_follow_up {
+        if deleted.with_lease > 0 && self.stopped.is_none() {
             let count = deleted.with_lease;
             warnings.push(format!(
                 "deleted keys with a lease, such as locks, are left out: {count}"
@@ -201,27 +224,34 @@ impl<'a> Earlier<'a> {
         now: Option<&KeyValue>,
     ) -> Outcome<Verdict> {
         let is_gone = now.is_none_or(|kv| is_terminating(&kv.value));
-        let mut is_deleted_again = false;
-        if let Some(deleted_keys) = &mut self.deleted {
-            let Some(deleted) = deleted_keys.find(key) else {
-                return Ok(Verdict::Unchanged);
-            };
-            // Once the deletion is stopped, controllers create and delete objects as usual.
-            if self.is_follow_up && (old.is_none() || !is_gone || deleted.count > DELETIONS_MAX) {
-                return Ok(Verdict::Unchanged);
+        let deleted = match &mut self.deleted {
+            Some(deleted_keys) => {
+                let deleted = deleted_keys.find(key);
+                // The last version of an encrypted object may be the one that marks it as terminating.
+                if let Some(deleted) = deleted
+                    && !old.as_ref().is_some_and(|kv| is_encrypted(&kv.value))
+                {
+                    old = deleted_keys.last_version(deleted)?.or(old);
+                }
+                deleted
             }
-            old = deleted_keys.last_version(deleted)?.or(old);
-            is_deleted_again = deleted.is_deleted_again;
-        } else if !is_gone {
-            return Ok(Verdict::Unchanged);
-        }
-        let Some(old) = old.filter(|old| contents(Some(old)) != contents(now)) else {
+            None => is_gone.then(Deleted::default),
+        };
+        let old = old.filter(|old| contents(Some(old)) != contents(now));
+        let (Some(deleted), Some(old)) = (deleted, old) else {
             return Ok(Verdict::Unchanged);
         };
-        let is_displaced = now.is_some_and(|now| self.is_another_object(&old, now));
-        Ok(match is_deleted_again || !is_gone || is_displaced {
-            true => Verdict::Superseded,
-            false => Verdict::Restore(Some(old)),
+        let until = self.until_revision.unwrap_or(i64::MAX);
+        let is_later =
+            |now: &KeyValue| now.mod_revision > until || self.is_another_object(&old, now);
+        let is_superseded = !is_gone || deleted.is_deleted_again || now.is_some_and(is_later);
+        Ok(match &self.stopped {
+            None if is_superseded => Verdict::Superseded,
+            Some(stopped) if is_superseded || !stopped.has_deleted(&old, deleted) => {
+                Verdict::Unchanged
+            }
+            Some(_) if deleted.count > DELETIONS_MAX => Verdict::Abandoned,
+            _ => Verdict::Restore(Some(old)),
         })
     }
 
@@ -235,7 +265,21 @@ impl<'a> Earlier<'a> {
 
     /// Returns true if a version comes back although its key was created after the target.
     pub(super) fn is_young(&self, old: &KeyValue) -> bool {
-        self.deleted.is_some() && !self.is_follow_up && old.create_revision > self.old.revision()
+        self.deleted.is_some()
+            && self.stopped.is_none()
+            && old.create_revision > self.old.revision()
+    }
+}
+
+impl Stopped {
+    /// Returns true if the deletion of a version may be the rest of these. Controllers also create and delete objects as usual again.
+    fn has_deleted(&self, version: &KeyValue, deleted: Deleted) -> bool {
+        let is_inside = self
+            .containers
+            .iter()
+            .any(|keys| keys.contains(&version.key));
+        let has_existed = deleted.first_created <= self.revision;
+        is_inside && has_existed && !is_terminating(&version.value)
     }
 }
 

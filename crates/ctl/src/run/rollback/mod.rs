@@ -104,8 +104,8 @@ async fn run(
     let place = earlier.old.origin().description();
     let heading = format!("Rollback to revision {revision}, from {place}:");
     report.text.line(&heading);
-    let mut now = Pages::new(ctx, Origin::Current, &selection, 0);
-    let changes = Changes::between(ctx, &mut earlier, &mut now, report).await?;
+    let mut now = earlier.current(ctx, &selection);
+    let mut changes = Changes::between(ctx, &mut earlier, &mut now, report).await?;
     report.revision = Some(revision);
     report.source = Some(earlier.old.origin().name());
     report.show_counts(changes.counts);
@@ -127,7 +127,8 @@ async fn run(
     if !keeps_later_writes {
         report.show_undo(undo.clone());
     }
-    let must_follow_up = changes.stops_deletion && earlier.can_follow_up();
+    let stopped = std::mem::take(&mut changes.stopped);
+    let must_follow_up = !stopped.is_empty() && earlier.can_follow_up();
     *rerun_flags = Some(if is_searched && must_follow_up {
         format!(" with --only-deleted --to-revision {revision}")
     } else if ctx.flags.is_given("to-time") {
@@ -136,7 +137,9 @@ async fn run(
         String::new()
     });
     let mut left = write::write_all(&mut writer, changes).await?;
+    // The follow-up tries the keys again that Kubernetes has changed meanwhile.
     if must_follow_up && !left.has_refused() {
+        earlier.follow_up(stopped);
         left = follow_up(ctx, &selection, earlier, &mut writer).await?;
     }
     *rerun_flags = None;
@@ -160,9 +163,9 @@ async fn follow_up<'a>(
     while quiet_looks < QUIET_FOLLOW_UPS && !left.has_refused() {
         show_progress("waiting until Kubernetes has stopped deleting");
         tokio::time::sleep(FOLLOW_UP_INTERVAL).await;
-        earlier = earlier.follow_up(selection);
+        earlier = earlier.select(selection);
         let warnings = earlier.read_deletions(ctx, selection).await?;
-        let mut now = Pages::new(ctx, Origin::Current, selection, 0);
+        let mut now = earlier.current(ctx, selection);
         let changes = Changes::between(ctx, &mut earlier, &mut now, writer.report).await?;
         for warning in warnings.iter().chain(&changes.warnings) {
             writer.report.warn(warning.clone());

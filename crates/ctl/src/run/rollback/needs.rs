@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use quorate_insight::selection::Selection;
 use quorate_insight::text::{escape, escape_start};
-use quorate_kubernetes::{Container, Identity, Need, Registry};
+use quorate_kubernetes::{Container, Identity, Need, Registry, is_encrypted};
 use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_proto::mvccpb::KeyValue;
 
@@ -47,7 +47,7 @@ impl<'a> Needs<'a> {
         };
         let key = escape(&old.key);
         let Some(identity) = Identity::of(&old.value) else {
-            if old.value.starts_with(b"k8s:enc:") {
+            if is_encrypted(&old.value) {
                 self.written.extend(object.as_container());
             }
             return Ok(true);

@@ -100,6 +100,11 @@ impl Report {
         self.warnings.push(warning);
     }
 
+    /// Warns that a key does not stay.
+    pub(super) fn warn_of_loss(&mut self, key: &[u8]) {
+        self.warn(format!("{} was deleted or replaced again", escape(key)));
+    }
+
     pub(super) fn list_left(&mut self, key: &[u8], reason: String) {
         self.text.key_line("left", key, &format!(": {reason}"));
         if self.is_json() {

@@ -198,10 +198,26 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Writes the batch. One transaction cannot delete and create a key, so the keys that it replaces are deleted before.
+    /// Writes the batch.
     async fn flush(&mut self) -> Outcome {
         let mut batch = std::mem::take(&mut self.batch);
         self.batch_bytes = 0;
+        let written = self.write_batch(&mut batch).await;
+        if written.is_err() {
+            for change in batch.iter().filter(|change| change.is_replacement) {
+                let reason = "it may be deleted and not created again; roll it back without --until-revision";
+                self.report.list_left(&change.key, reason.to_owned());
+            }
+        }
+        show_progress(&format!(
+            "writing: {} of {} keys",
+            self.report.written, self.total
+        ));
+        written
+    }
+
+    /// Writes changes. One transaction cannot delete and create a key, so the keys that they replace are deleted before.
+    async fn write_batch(&mut self, batch: &mut Vec<Change>) -> Outcome {
         let replacements = batch.iter().filter(|change| change.is_replacement);
         let deletions = Vec::from_iter(replacements.map(deletion_before));
         let _replacing = match deletions.is_empty() {
@@ -213,18 +229,7 @@ impl<'a> Writer<'a> {
         for change in batch.iter_mut().filter(|change| change.is_replacement) {
             change.seen_revision = 0;
         }
-        let written = self.write(&batch, true).await;
-        if written.is_err() {
-            for change in batch.iter().filter(|change| change.is_replacement) {
-                let reason = "it may be deleted and not created again; roll it back without --until-revision";
-                self.report.list_left(&change.key, reason.to_owned());
-            }
-        }
-        show_progress(&format!(
-            "writing: {} of {} keys",
-            self.report.written, self.total
-        ));
-        written.map(drop)
+        self.write(batch, true).await.map(drop)
     }
 
     /// Writes changes in one transaction. If that is refused, it is halved repeatedly, so that all keys are written except those that

@@ -260,7 +260,7 @@ fn architecture_and_manual_show_the_table() {
         format!("| {reason} | {} |\n", row.plan.describe())
     };
     let table = String::from_iter(rows().chain([&LAST_ROW]).map(line));
-    let page = "docs/reference/startup.md";
+    let page = "docs/reference/startup-table.md";
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../..")
         .join(page);

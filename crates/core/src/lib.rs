@@ -283,7 +283,6 @@ pub use state_summary::{StateCapture, StateSummary};
 pub use status::LogBeginning;
 pub use status::MemberStatus;
 pub use stores::{Stores, response_limit};
-#[doc(hidden)]
 pub use thresholds::Thresholds;
 pub use v2_request::V2Request;
 #[doc(hidden)]

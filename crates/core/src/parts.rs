@@ -6,7 +6,7 @@
 //! | part | owns |
 //! |---|---|
 //! | [`context`] | the settings, the clock, request ids, the status for other threads, and the work for the driver |
-//! | [`raft_node`] | raft with its log in memory, the writes to the WAL, and the entries and snapshots for followers |
+//! | [`raft_node`] | raft with its log in memory, the known leader, pauses of the process, the writes to the WAL, and the entries and snapshots for followers |
 //! | [`next_step`] | nothing: it has the types in which parts return work |
 //! | [`applying`] | the applied index, the committed entries that wait, and the work budget of a turn |
 //! | [`peers`] | the connections to the other members, and their conditions |

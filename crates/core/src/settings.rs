@@ -101,7 +101,6 @@ pub struct Settings {
     /// Clock for measurements.
     pub stopwatch: Stopwatch,
     /// Limits of queues and batches, and sizes that select a code path.
-    #[doc(hidden)]
     pub thresholds: Thresholds,
 }
 

@@ -60,7 +60,7 @@ impl Member {
             .handle_compacted(&mut self.cx, &self.stores.backend);
     }
 
-    /// Replies with the result of [`ListJob::run`], unless its caller has left. The next job can then be taken.
+    /// Replies with the result of [`ListJob::run`](crate::ListJob::run), unless its caller has left. The next job can then be taken.
     pub fn handle_listed(&mut self, token: Token, result: SubmitResult) {
         self.leases.handle_listed(&mut self.cx, token, result);
     }

@@ -46,7 +46,7 @@ pub struct Config {
 
 /// Limits of a member's queues and batches, as a part of [`Config`].
 #[doc(hidden)]
-#[deprecated(note = "use `Settings`")]
+#[deprecated(note = "use `Thresholds`")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
     pub waiters: usize,

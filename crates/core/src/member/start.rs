@@ -25,7 +25,8 @@ impl Member {
     /// Returns an error if raft rejects its configuration or the log.
     ///
     /// # Panics
-    /// Panics if the applied index is outside the log, which recovery rejects before.
+    /// Panics if the applied index is outside the log, which recovery rejects before, or if a limit in `settings.thresholds`
+    /// would stop all progress.
     pub fn start(
         settings: Settings,
         log: RecoveredLog,

@@ -15,6 +15,7 @@ const DISK_ROOM_DIVISOR: u64 = 4;
 const TIGHT_LOG_BYTES: u64 = 2 << 20;
 
 pub(crate) struct Context {
+    /// Only the setters of `Member` change them after the start.
     pub(crate) settings: Settings,
     /// Status that other threads read.
     pub(crate) status: Arc<MemberStatus>,

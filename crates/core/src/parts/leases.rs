@@ -4,7 +4,7 @@
 //!
 //! 1. Pass a tick to `Member` (`tick_when_due` in `node/src/raft_loop/mod.rs`; on `engine`).
 //! 2. Collect a batch of expired leases (`expired` in `lease/src/lessor.rs`; on `engine`).
-//! 3. Propose a `LeaseRevoke` for each, unless this leader may have been replaced (`take_expired` in `core/src/parts/leases.rs`;
+//! 3. Propose a `LeaseRevoke` for each, unless this leader may have been replaced (`revoke_expired_leases` in `core/src/member/requests.rs`;
 //!    on `engine`).
 //! 4. On each member, delete the lease's keys in one revision, then the lease itself (`revoke` in `core/src/applier/request.rs`; on
 //!    `engine`).

@@ -35,8 +35,10 @@ fn stranger(history: Lineage) -> Member {
 fn stranger_with(options: Settings) -> Member {
     let (mut member, _) = follower_with(options);
     member.set_active_peers([(MemberId(LEADER), 0)].into());
-    assert!(!responds(&mut member));
-    assert_eq!(member.take_output().introductions, [MemberId(LEADER)]);
+    member.handle_messages(vec![from_leader(MessageType::MsgHeartbeat)]);
+    let output = member.take_output();
+    assert!(output.send.is_empty());
+    assert_eq!(output.introductions, [MemberId(LEADER)]);
     member
 }
 

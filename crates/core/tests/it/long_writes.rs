@@ -243,9 +243,12 @@ fn keys_for_the_permission_checks_of_renewals_are_listed_within_the_budget() {
         let mut harness = member_with(keys, 10_000);
         assert!(next_job(&mut harness).is_none());
         let id = Some(LeaseId(LARGE_LEASE));
-        for _ in 0..100 {
-            harness.send(|token| Submission::LeaseKeys { token, id });
-        }
+        // All of them arrive in one turn.
+        let requests = (0..100)
+            .map(Token)
+            .map(|token| Submission::LeaseKeys { token, id });
+        harness.member.handle_submissions(requests.collect());
+        harness.run_actions();
         assert_eq!(harness.replies.len(), at_once);
         while let Some(job) = harness.take_list_job() {
             let (token, result) = job.run();

@@ -2,15 +2,18 @@
 #![expect(deprecated, reason = "former names are tested")]
 use std::collections::BTreeMap;
 use std::io::Read as _;
+use std::path::Path;
+use std::sync::Arc;
 
 use quorate_core::{
-    APPLY_BOUNDS, Carrier, Cluster, ClusterMember, Comparison, Count, DIVERGED, DIVERGED_MESSAGE,
-    Doubling, Error, InTurn, Notice, Outcome, ReceivedState, StateReader, StateStream, Suspicion,
-    Tally, Verdict, View, answer_limit, response_limit,
+    APPLY_BOUNDS, Actions, Bounds, Carrier, Cluster, ClusterMember, Comparison, Config, Count,
+    DIVERGED, DIVERGED_MESSAGE, Doubling, Error, InTurn, Member, Notice, Outcome, ReceivedState,
+    RecoveredLog, StateReader, StateStream, Submission, Suspicion, Tally, Token, Verdict, View,
+    answer_limit, response_limit, slog,
 };
-use quorate_proto::MemberId;
+use quorate_proto::{ClusterId, MemberId};
 
-use crate::harness::{Harness, put};
+use crate::harness::{Harness, MEMBER, put, restore};
 
 #[test]
 fn former_names_drive_a_member_too() {
@@ -92,4 +95,43 @@ fn has_room_checks_the_quota_as_check_room_does() {
     let huge_write_bytes = i64::MAX;
     assert!(quota.has_room(small_write_bytes));
     assert!(!quota.has_room(huge_write_bytes));
+}
+
+#[test]
+fn member_takes_a_config_with_its_bounds_and_returns_actions() {
+    let config = Config {
+        bounds: Bounds {
+            reads: 1,
+            ..Bounds::default()
+        },
+        tick_ms: 10,
+        ..Config::new(MemberId(MEMBER), ClusterId(7), 1_000)
+    };
+    let timeout_ms = config.request_timeout_ms();
+    assert_eq!((config.election_timeout_ms(), timeout_ms), (100, 5_200));
+    let disk = Arc::new(quorate_disk::SimDisk::new(1));
+    let backend =
+        quorate_backend::Backend::open(disk, Path::new("db"), Default::default()).unwrap();
+    let logger = slog::Logger::root(slog::Discard, slog::o!());
+    let log = RecoveredLog::default();
+    let mut member = Member::new(config, log, restore(&backend), &logger, 0).unwrap();
+
+    let reads = [1, 2].map(|token| Submission::ReadIndex {
+        token: Token(token),
+    });
+    member.handle_submissions(reads.into());
+    let Actions { replies, .. } = member.take_actions();
+    assert!(matches!(
+        replies[..],
+        [(Token(2), Outcome::Failed(Error::TooManyRequests))]
+    ));
+    member.handle_tick(timeout_ms - 1);
+    assert!(member.take_actions().replies.is_empty());
+    member.handle_tick(timeout_ms + 10);
+    let replies = member.take_actions().replies;
+    assert!(matches!(
+        replies[..],
+        [(Token(1), Outcome::Failed(Error::Timeout))]
+    ));
+    assert!(member.take_list_job().is_none());
 }

@@ -224,7 +224,7 @@ impl DataGuard {
         self.ask_peers(cx, view);
     }
 
-    /// Returns the peers to which the caller must send [`Self::history_summary`]. It reports each result with [`Self::handle_introduction`].
+    /// Returns [`Output::introductions`](crate::Output::introductions), once.
     pub(crate) fn take_introductions(&mut self) -> Vec<MemberId> {
         let state = self.introductions.as_mut();
         state.map_or_else(Vec::new, |state| std::mem::take(&mut state.due))

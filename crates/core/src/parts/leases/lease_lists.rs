@@ -10,7 +10,7 @@ use crate::parts::context::Context;
 use crate::stores::CHECKED_KEY_WORK;
 use crate::{Error, Stores, SubmitResult, Token};
 
-/// A long list to build on another thread. Report its result with [`Member::handle_listed`].
+/// A long list to build on another thread. Report its result with [`Member::handle_listed`](crate::Member::handle_listed).
 pub struct ListJob {
     token: Token,
     build: Box<dyn FnOnce() -> SubmitResult + Send>,

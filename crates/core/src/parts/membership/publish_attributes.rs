@@ -78,13 +78,16 @@ impl Membership {
         cluster: &Cluster,
         waiters: &Waiters,
     ) -> Option<Publication> {
+        if node.leader_id() == 0 {
+            return None;
+        }
         let is_due = match self.publish_state {
             PublishState::NotYet => true,
             // A proposal that has lost its waiter has failed.
             PublishState::Proposed => !waiters.has_publication(),
             PublishState::Reading | PublishState::Done => false,
         };
-        if !is_due || node.leader_id() == 0 {
+        if !is_due {
             return None;
         }
         if is_published(cx, cluster) {

@@ -3,7 +3,7 @@
 //! If a follower needs entries that are no longer kept, raft creates a `MsgSnap` at the applied index. The member passes
 //! each such message of a `Ready` to `send_snapshot`, which puts it into `Output::send`, and a read transaction into
 //! `Output::images`. The server encodes and sends that state (`node/src/storage/snapshot/sender.rs`), and reports the result to
-//! [`Member::handle_snapshot_sent`].
+//! [`Member::handle_snapshot_sent`](crate::Member::handle_snapshot_sent).
 use quorate_proto::MemberId;
 use raft::SnapshotStatus;
 use raft::eraftpb::Message;

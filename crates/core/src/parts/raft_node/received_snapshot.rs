@@ -9,7 +9,7 @@
 //! | the member processes that `Ready` | `reset_log`, `save_received_snapshot` | write a small file with the snapshot's index and term |
 //! | that file is durable | `finish_saving_snapshot` | write the snapshot's mark to the log |
 //! | the mark is durable | `start_install` | replace the database, and restore stores from it (`node/src/storage/snapshot/receiver.rs`) |
-//! | the stores are restored | [`Member::handle_installed`] | close the old stores |
+//! | the stores are restored | [`Member::handle_installed`](crate::Member::handle_installed) | close the old stores |
 //!
 //! If a member is killed while it installs a snapshot, the next start (`node/src/data_dir/bootstrap.rs`) finds one of these states:
 //!

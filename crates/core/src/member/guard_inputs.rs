@@ -7,7 +7,7 @@ use crate::parts::guard::Introduction;
 use crate::parts::guard::View;
 
 impl Member {
-    /// Handles the result of a request for the lineage summary of a peer in [`super::Output::introductions`]. Without a
+    /// Handles the result of a request for the lineage summary of a peer in [`Output::introductions`](crate::Output::introductions). Without a
     /// usable response, the peer is asked again later; one with another lineage no longer counts as having a leader.
     #[doc(hidden)]
     pub fn handle_introduction(&mut self, id: MemberId, introduction: Introduction) {

@@ -180,7 +180,7 @@ fn rest_of_a_stopped_deletion_is_undone_only_in_its_namespace_and_not_for_ever()
     let site = Site::start(1);
     let output = site.sh(
         r#"object() { quoratectl put /registry/$1 "{\"metadata\":{\"uid\":\"$1\"${2-}}}"; }
-        for path in namespaces/shop secrets/other/s secrets/shop/unwanted; do object $path; done
+        for path in namespaces/shop secrets/other/s secrets/shop/{unwanted,taken}; do object $path; done
         object secrets/shop/ending ',"deletionTimestamp":"t"'
         quoratectl put /registry/secrets/shop/encrypted k8s:enc:intact
         object secrets/shop/young
@@ -191,13 +191,15 @@ fn rest_of_a_stopped_deletion_is_undone_only_in_its_namespace_and_not_for_ever()
         finish_pass() {
             while quoratectl get /registry/namespaces/shop | grep -q deletionTimestamp; do sleep 0.05; done
             for path in other/s shop/young; do quoratectl del /registry/secrets/$path; done
+            quoratectl del /registry/secrets/shop/taken
+            quoratectl put /registry/secrets/shop/taken '{"metadata":{"uid":"another"}}'
             until [ -e done ]; do
                 for path in ending unwanted; do quoratectl del /registry/secrets/shop/$path; done
                 sleep 0.2
             done
         }
         finish_pass > /dev/null &
-        timeout 50 quoratectl undo /registry/ --only-deleted --to-revision 7 --yes || echo failed
+        timeout 50 quoratectl undo /registry/ --only-deleted --to-revision 8 --yes || echo failed
         touch done
         wait"#,
     );
@@ -205,6 +207,7 @@ fn rest_of_a_stopped_deletion_is_undone_only_in_its_namespace_and_not_for_ever()
         &output,
         &[
             "shop/unwanted was deleted or replaced again",
+            "shop/taken was deleted or replaced again",
             "Keys rolled back",
         ],
     );

@@ -49,7 +49,7 @@ pub(super) enum Verdict {
     Unchanged,
     /// It was changed again, and stays as it is.
     Superseded,
-    /// It is deleted each time that it comes back.
+    /// It is deleted each time that it comes back, or a controller has created another object with its name.
     Abandoned,
     /// It goes back to this version, or is deleted if there is none.
     Restore(Option<KeyValue>),
@@ -242,15 +242,14 @@ impl<'a> Earlier<'a> {
             return Ok(Verdict::Unchanged);
         };
         let until = self.until_revision.unwrap_or(i64::MAX);
-        let is_later =
-            |now: &KeyValue| now.mod_revision > until || self.is_another_object(&old, now);
-        let is_superseded = !is_gone || deleted.is_deleted_again || now.is_some_and(is_later);
+        let is_displaced = now.is_some_and(|now| self.is_another_object(&old, now));
+        let is_written = !is_gone || now.is_some_and(|now| now.mod_revision > until);
+        let is_superseded = is_displaced || is_written || deleted.is_deleted_again;
         Ok(match &self.stopped {
             None if is_superseded => Verdict::Superseded,
-            Some(stopped) if is_superseded || !stopped.has_deleted(&old, deleted) => {
-                Verdict::Unchanged
-            }
-            Some(_) if deleted.count > DELETIONS_MAX => Verdict::Abandoned,
+            Some(stopped) if !stopped.has_deleted(&old, deleted) => Verdict::Unchanged,
+            Some(_) if is_displaced || deleted.count > DELETIONS_MAX => Verdict::Abandoned,
+            Some(_) if is_superseded => Verdict::Unchanged,
             _ => Verdict::Restore(Some(old)),
         })
     }

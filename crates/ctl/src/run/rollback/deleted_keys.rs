@@ -22,8 +22,8 @@ pub(super) struct DeletedKeys<File = ChangeReader> {
     target: i64,
     /// Last revision whose deletions are undone.
     until: i64,
-    /// Last revision that was read.
-    pub(super) read_until: i64,
+    /// Last revision that was read, if any was.
+    read_until: Option<i64>,
     keys: BTreeMap<Bytes, Deleted>,
     /// Number of deletions that are left out, because their keys had a lease.
     pub(super) with_lease: u64,
@@ -108,7 +108,7 @@ impl DeletedKeys {
             registry: registry(&ctx.flags),
             target,
             until: until.unwrap_or(i64::MAX),
-            read_until: target,
+            read_until: None,
             keys: BTreeMap::new(),
             with_lease: 0,
             file: ChangeWriter::new().finish()?,
@@ -123,13 +123,13 @@ impl DeletedKeys {
     ) -> Outcome<(Self, Option<String>)> {
         let location = Location::of(&ctx.flags)?;
         let past = Past::open(ctx, selection).await?;
-        let next = self.read_until + 1;
+        let next = self.read_until.unwrap_or(self.target) + 1;
         let collector = self.map_file(|file| Ok(file.into_writer()))?;
         let (collector, reach) = past
             .read_from(next, location.as_ref(), 0, collector)
             .await?;
         let mut deleted = collector.map_file(|file| file?.finish())?;
-        deleted.read_until = past.revision();
+        deleted.read_until = Some(past.revision());
         let Some(gap) = past.describe_missing(&reach).await else {
             return Ok((deleted, None));
         };
@@ -144,6 +144,11 @@ impl DeletedKeys {
         }
         let warning = format!("keys that were deleted again later may come back too. {gap}");
         Ok((deleted, Some(warning)))
+    }
+
+    /// Returns the last revision that was read.
+    pub(super) fn read_until(&self) -> Option<i64> {
+        self.read_until
     }
 
     /// Counts the deletions of each key from now on.

@@ -138,9 +138,10 @@ impl<'a> Earlier<'a> {
 
     /// Limits all further comparisons to the rest of the deletions of these namespaces and definitions.
     pub(super) fn follow_up(&mut self, containers: Vec<Selection>) {
-        if let Some(deleted) = &mut self.deleted {
+        if let Some(deleted) = &mut self.deleted
+            && let Some(revision) = deleted.read_until()
+        {
             deleted.count_anew();
-            let revision = deleted.read_until;
             self.stopped = Some(Stopped {
                 containers,
                 revision,
@@ -150,10 +151,8 @@ impl<'a> Earlier<'a> {
 
     /// Returns the current state: that at the last deletion that was read, or else the newest one.
     pub(super) fn current(&self, ctx: &'a Connected, selection: &Selection) -> Pages<'a> {
-        let revision = self
-            .deleted
-            .as_ref()
-            .map_or(0, |deleted| deleted.read_until);
+        let read_until = self.deleted.as_ref().and_then(DeletedKeys::read_until);
+        let revision = read_until.unwrap_or(0);
         Pages::new(ctx, Origin::Current, selection, revision)
     }
 

@@ -6,6 +6,7 @@ mod changes;
 mod collected;
 mod deleted_keys;
 mod earlier;
+mod follow_up;
 mod last_deletion;
 mod needs;
 mod old_state;
@@ -15,7 +16,6 @@ mod snapshot_file;
 mod write;
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use quorate_insight::selection::Selection;
 use quorate_insight::text::quote_word;
@@ -24,9 +24,10 @@ use tokio::sync::Mutex;
 use self::arguments::{Keys, Wanted, undo_command};
 use self::changes::Changes;
 use self::earlier::Earlier;
+use self::follow_up::follow_up;
 use self::pages::{Origin, Pages};
 use self::report::Report;
-use self::write::{Left, Writer};
+use self::write::Writer;
 use super::Invocation;
 use super::backup::confirm;
 use super::destination::Destination;
@@ -34,11 +35,7 @@ use super::interrupt::Interrupt;
 use super::invocation::Connected;
 use super::past::header;
 use crate::failure::{Failure, Outcome};
-use crate::terminal::{print_error, show_progress};
-
-/// Time between two looks at a deletion that was stopped, and the number of looks without a new deletion after which it has ended.
-const FOLLOW_UP_INTERVAL: Duration = Duration::from_secs(1);
-const QUIET_FOLLOW_UPS: usize = 5;
+use crate::terminal::print_error;
 
 /// Runs `rollback`. If it fails or is interrupted while it writes, tells the user how to finish it.
 pub(super) async fn rollback(invocation: Invocation) -> Outcome {
@@ -84,10 +81,7 @@ async fn run(
     let mut earlier = Earlier::open(ctx, &selection, wanted, report).await?;
     if let Some(pattern) = keys.pattern
         && earlier.old.peek().await?.is_none()
-        && Pages::new(ctx, Origin::Current, &selection, 0)
-            .peek()
-            .await?
-            .is_none()
+        && earlier.current(ctx, &selection).peek().await?.is_none()
     {
         selection = pattern;
         header(ctx, &selection).await?;
@@ -151,35 +145,6 @@ async fn run(
     left.into_outcome(keeps_later_writes)
 }
 
-/// Brings back what Kubernetes deletes after a deletion was stopped, because its controller finishes the pass that it has begun.
-async fn follow_up<'a>(
-    ctx: &'a Connected,
-    selection: &Selection,
-    mut earlier: Earlier<'a>,
-    writer: &mut Writer<'_>,
-) -> Outcome<Left> {
-    let mut left = Left::default();
-    let mut quiet_looks = 0;
-    while quiet_looks < QUIET_FOLLOW_UPS && !left.has_refused() {
-        show_progress("waiting until Kubernetes has stopped deleting");
-        tokio::time::sleep(FOLLOW_UP_INTERVAL).await;
-        earlier = earlier.select(selection);
-        let warnings = earlier.read_deletions(ctx, selection).await?;
-        let mut now = earlier.current(ctx, selection);
-        let changes = Changes::between(ctx, &mut earlier, &mut now, writer.report).await?;
-        for warning in warnings.iter().chain(&changes.warnings) {
-            writer.report.warn(warning.clone());
-        }
-        let written_before = writer.report.written;
-        left = write::write_all(writer, changes).await?;
-        quiet_looks = match writer.report.written > written_before {
-            true => 0,
-            false => quiet_looks + 1,
-        };
-    }
-    Ok(left)
-}
-
 /// Prints the command `undo`, limited to the revisions since `before`. Warns if it would also undo writes of other clients.
 async fn show_reversal(
     ctx: &Connected,
@@ -201,10 +166,8 @@ async fn show_reversal(
     let mut keys = Pages::new(ctx, Origin::Current, selection, end).keys_only();
     let mut count = 0;
     while let Some(key) = keys.peek().await? {
-        count += u64::from(
-            keys.take(&key)
-                .is_some_and(|kv| is_foreign(kv.mod_revision)),
-        );
+        let kv = keys.take(&key);
+        count += u64::from(kv.is_some_and(|kv| is_foreign(kv.mod_revision)));
     }
     if count > 0 {
         writer.report.warn(format!(

@@ -106,7 +106,7 @@ impl Member {
     #[doc(hidden)]
     pub fn handle_rejection(&mut self, from: MemberId) {
         self.guard
-            .handle_rejection(&self.cx, &self.stores.cluster, from);
+            .handle_rejection(&mut self.cx, &self.stores.cluster, from);
     }
 
     /// Records that this history was restarted on purpose, from a backup or with this member as the only one left.

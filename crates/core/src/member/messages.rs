@@ -56,7 +56,7 @@ impl Member {
         // Elections must see a message before raft changes its state.
         if !self
             .elections
-            .observe_message(&self.cx, &mut self.node, &message)
+            .observe_message(&mut self.cx, &mut self.node, &message)
         {
             return Ok(());
         }

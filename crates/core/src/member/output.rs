@@ -14,10 +14,8 @@ impl Member {
         output.list_job = self.leases.start_list_job(&self.stores);
         output.log_read = self.node.take_log_read(&self.cx, self.applying.applied());
         output.introductions = self.guard.take_introductions();
-        output.is_rejected = self.guard.take_rejection();
         output.unstored_history = self.guard.take_unstored_lineage();
         output.feed_replies = std::iter::from_fn(|| self.take_feed_reply()).collect();
-        output.missed_since_ms = self.elections.take_missed_since_ms();
         output
     }
 

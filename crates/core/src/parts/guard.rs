@@ -24,8 +24,6 @@ pub(crate) struct DataGuard {
     suspension: Option<Suspension>,
     /// Sender and reason of the last rejected message, so that repeated rejections are logged only once.
     last_rejection: Option<(u64, RejectReason)>,
-    /// True if this member believes a peer that it was removed, and has not told its driver yet.
-    is_rejected: bool,
 }
 
 /// The state by which the guard judges. It changes none of it.
@@ -45,7 +43,6 @@ impl DataGuard {
             data_loss: DataLossDetector::new(term),
             suspension: None,
             last_rejection: None,
-            is_rejected: false,
         }
     }
 }

@@ -28,11 +28,21 @@ impl Peers {
 
     /// Returns false if this leader's connections to a majority are down. The others may then elect another one at once.
     pub(crate) fn is_connected_to_quorum(&self, cx: &Context, cluster: &Cluster) -> bool {
-        let own_id = cx.settings.member_id;
         // With `u64::MAX`, every active connection counts, however new it is.
+        self.is_connected_to_quorum_since(cx, cluster, u64::MAX)
+    }
+
+    /// Returns true if the connections to a majority, with this member, have been active since `since_ms`.
+    pub(crate) fn is_connected_to_quorum_since(
+        &self,
+        cx: &Context,
+        cluster: &Cluster,
+        since_ms: u64,
+    ) -> bool {
+        let own_id = cx.settings.member_id;
         let connected = self
             .active
-            .count_connected_since(own_id, cluster.voters(), u64::MAX);
+            .count_connected_since(own_id, cluster.voters(), since_ms);
         connected > cluster.voters().count() / 2
     }
 

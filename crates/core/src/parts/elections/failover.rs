@@ -26,8 +26,6 @@ pub(super) struct Failover {
     heard_ms: u64,
     /// Last time at which it has sent entries or a commit index.
     append_ms: u64,
-    /// See [`Output::missed_since_ms`](crate::Output::missed_since_ms).
-    missed_since_ms: Option<u64>,
     early_election: Option<EarlyElection>,
     lost_calls: Option<LostCalls>,
 }
@@ -79,11 +77,11 @@ impl Elections {
     /// Records the commit index of an append from the leader, before raft gets it. A follower that keeps up has each
     /// entry before it is committed. So a commit index beyond this log shows that it has missed entries, at the
     /// earliest since the previous append; that time is reported to the driver.
-    fn handle_leader_append(&mut self, cx: &Context, node: &RaftNode, commit: u64) {
+    fn handle_leader_append(&mut self, cx: &mut Context, node: &RaftNode, commit: u64) {
         cx.status.set_leader_committed(commit);
         let before_ms = std::mem::replace(&mut self.failover.append_ms, cx.now_ms);
         if commit > node.last_index() {
-            self.failover.missed_since_ms.get_or_insert(before_ms);
+            cx.output.missed_since_ms.get_or_insert(before_ms);
         }
     }
 
@@ -197,7 +195,7 @@ impl Elections {
     /// Takes note of a message before raft gets it. Returns false if it must be dropped.
     pub(crate) fn observe_message(
         &mut self,
-        cx: &Context,
+        cx: &mut Context,
         node: &mut RaftNode,
         message: &Message,
     ) -> bool {
@@ -237,11 +235,6 @@ impl Elections {
     pub(crate) fn take_lost_calls(&mut self, term: u64) -> BTreeSet<u64> {
         let lost = self.failover.lost_calls.take_if(|lost| lost.term < term);
         lost.map(|lost| lost.ids).unwrap_or_default()
-    }
-
-    /// Returns [`Output::missed_since_ms`](crate::Output::missed_since_ms), once.
-    pub(crate) fn take_missed_since_ms(&mut self) -> Option<u64> {
-        self.failover.missed_since_ms.take()
     }
 }
 

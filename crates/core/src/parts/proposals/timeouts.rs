@@ -108,16 +108,12 @@ fn timeout_error(
     if node.may_have_lost(cx, started_ms) {
         return Error::TimeoutLeaderFail;
     }
-    let own = cx.settings.member_id;
     let leader = MemberId(node.leader_id());
     let is_connected = if leader.0 == 0 {
         // Without a leader, no connection can be blamed.
         true
-    } else if leader == own {
-        let connected = peers
-            .active()
-            .count_connected_since(own, cluster.voters(), started_ms);
-        connected > cluster.voters().count() / 2
+    } else if leader == cx.settings.member_id {
+        peers.is_connected_to_quorum_since(cx, cluster, started_ms)
     } else {
         peers.active().is_connected_since(leader, started_ms)
     };

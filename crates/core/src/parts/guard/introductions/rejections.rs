@@ -18,7 +18,7 @@ use crate::parts::guard::{DataGuard, View};
 
 impl DataGuard {
     /// See [`Member::handle_rejection`](crate::Member::handle_rejection).
-    pub(crate) fn handle_rejection(&mut self, cx: &Context, cluster: &Cluster, from: MemberId) {
+    pub(crate) fn handle_rejection(&mut self, cx: &mut Context, cluster: &Cluster, from: MemberId) {
         if !cluster.is_removed(cx.settings.member_id.0)
             && let Some(state) = &mut self.introductions
             && let Some(peer) = state.peer(from.0, cluster.members().count())
@@ -26,7 +26,7 @@ impl DataGuard {
             peer.has_rejected = true;
             state.ask(from.0, cx.now_ms, cx.settings.tick_ms);
         } else {
-            self.is_rejected = true;
+            cx.output.is_rejected = true;
         }
     }
 
@@ -50,7 +50,9 @@ impl DataGuard {
             Introduction::Untold => true,
             Introduction::Failed => false,
         };
-        self.is_rejected |= may_have_leader || !self.has_live_leader(cx, view);
+        if may_have_leader || !self.has_live_leader(cx, view) {
+            cx.output.is_rejected = true;
+        }
     }
 
     fn is_stranger(&self, summary: &LineageSummary) -> bool {
@@ -58,10 +60,5 @@ impl DataGuard {
             let is_apart = state.lineage.is_in_line_with(&summary.history) == Some(false);
             is_apart && !state.lineage.shares_a_branch(&summary.history)
         })
-    }
-
-    /// Returns true, once, if this member believes a peer that it was removed.
-    pub(crate) fn take_rejection(&mut self) -> bool {
-        std::mem::take(&mut self.is_rejected)
     }
 }

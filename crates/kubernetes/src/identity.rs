@@ -4,10 +4,8 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use crate::compressed;
-use crate::object::bytes_field;
+use crate::object::{ENCRYPTED_MAGIC, PROTOBUF_MAGIC, bytes_field};
 use crate::wire::{Fields, Value};
-
-const PROTOBUF_MAGIC: &[u8] = b"k8s\0";
 
 /// The part of an object's metadata that controllers go by.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -80,7 +78,7 @@ impl Identity {
 
 /// Returns true if Kubernetes has encrypted a stored value.
 pub fn is_encrypted(value: &[u8]) -> bool {
-    value.starts_with(b"k8s:enc:")
+    value.starts_with(ENCRYPTED_MAGIC)
 }
 
 /// Returns true if a stored value is an object whose deletion has begun.

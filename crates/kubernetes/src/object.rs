@@ -9,6 +9,10 @@ use crate::protobuf::{Decoder, UnknownFields};
 use crate::wire::{Fields, Value};
 use crate::{compressed, metadata, schema, secret, yaml};
 
+/// Beginnings of a value that is encoded with protobuf, and of one that is encrypted at rest.
+pub(crate) const PROTOBUF_MAGIC: &[u8] = b"k8s\0";
+pub(crate) const ENCRYPTED_MAGIC: &[u8] = b"k8s:enc:";
+
 /// Choice whether the data of Secrets is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Secrets {
@@ -87,9 +91,9 @@ pub fn decode_at(key: &[u8], value: &[u8], view: View) -> Option<Decoded> {
 /// Decodes an uncompressed value, which may be Protobuf, encrypted or JSON.
 fn decode_plain(value: &[u8], view: View) -> Option<Decoded> {
     let left = NodesLeft(&Cell::new(view.nodes_max));
-    if let Some(envelope) = value.strip_prefix(b"k8s\0") {
+    if let Some(envelope) = value.strip_prefix(PROTOBUF_MAGIC) {
         Some(from_protobuf(envelope, view, left).unwrap_or_else(|| malformed(value, view)))
-    } else if let Some(rest) = value.strip_prefix(b"k8s:enc:") {
+    } else if let Some(rest) = value.strip_prefix(ENCRYPTED_MAGIC) {
         Some(encrypted(rest))
     } else if matches!(value.trim_ascii_start(), [b'{' | b'[', ..]) {
         from_json(value, view, left)

@@ -1,6 +1,6 @@
 //! The changes of a rollback in a temporary file, since they may be large.
 
-use std::io::{BufReader, BufWriter, Read as _, Seek as _, SeekFrom, Write as _};
+use std::io::{BufReader, Read as _, Seek as _, SeekFrom, Write as _};
 
 use prost::Message;
 use quorate_proto::mvccpb::KeyValue;
@@ -25,59 +25,41 @@ pub(super) struct Change {
     pub(super) is_replacement: bool,
 }
 
-/// A file that is being written. Each change follows its length.
-pub(super) struct ChangeWriter {
-    file: BufWriter<SpooledTempFile>,
-    len: u64,
-}
-
-/// A finished file.
-pub(super) struct ChangeReader {
+/// A temporary file in which each change follows its length.
+pub(super) struct ChangeFile {
     file: BufReader<SpooledTempFile>,
+    /// Position after the change that was read or appended last.
     position: u64,
     len: u64,
 }
 
-impl ChangeWriter {
-    pub(super) fn new() -> Self {
+impl Default for ChangeFile {
+    fn default() -> Self {
         Self {
-            file: BufWriter::new(spool::new()),
+            file: BufReader::new(spool::new()),
+            position: 0,
             len: 0,
         }
     }
+}
 
+impl ChangeFile {
     /// Appends a change, and returns its position.
     pub(super) fn append(&mut self, change: &Change) -> Outcome<u64> {
-        let bytes = change.encode_to_vec();
-        let size = (bytes.len() as u64).to_le_bytes();
-        self.file.write_all(&size).map_err(failed)?;
-        self.file.write_all(&bytes).map_err(failed)?;
+        let mut bytes = (change.encoded_len() as u64).to_le_bytes().to_vec();
+        bytes.extend(change.encode_to_vec());
         let position = self.len;
-        self.len += (size.len() + bytes.len()) as u64;
+        // At the end of the file, the reader has nothing in its buffer.
+        self.seek(position)?;
+        self.file.get_mut().write_all(&bytes).map_err(failed)?;
+        self.len += bytes.len() as u64;
+        self.position = self.len;
         Ok(position)
     }
 
-    pub(super) fn finish(self) -> Outcome<ChangeReader> {
-        let flushed = self.file.into_inner();
-        let mut file = flushed.map_err(|error| failed(error.into()))?;
-        file.rewind().map_err(failed)?;
-        Ok(ChangeReader {
-            file: BufReader::new(file),
-            position: 0,
-            len: self.len,
-        })
-    }
-}
-
-impl ChangeReader {
-    /// Continues the file. Its positions stay valid.
-    pub(super) fn into_writer(self) -> Outcome<ChangeWriter> {
-        let mut file = self.file.into_inner();
-        file.seek(SeekFrom::End(0)).map_err(failed)?;
-        Ok(ChangeWriter {
-            file: BufWriter::new(file),
-            len: self.len,
-        })
+    /// Lets [`Self::read_next`] begin with the first change.
+    pub(super) fn rewind(&mut self) -> Outcome {
+        self.seek(0)
     }
 
     /// Reads the next change. Returns `None` after the last one.
@@ -88,9 +70,7 @@ impl ChangeReader {
 
     /// Reads the change at a position.
     pub(super) fn read_at(&mut self, position: u64) -> Outcome<Change> {
-        if position != self.position {
-            self.file.seek(SeekFrom::Start(position)).map_err(failed)?;
-        }
+        self.seek(position)?;
         let mut size = [0; 8];
         let mut bytes = Vec::new();
         self.file.read_exact(&mut size).map_err(failed)?;
@@ -98,5 +78,40 @@ impl ChangeReader {
         encoded.read_to_end(&mut bytes).map_err(failed)?;
         self.position = position + (size.len() + bytes.len()) as u64;
         Change::decode(&bytes[..]).map_err(|error| failed(error.into()))
+    }
+
+    fn seek(&mut self, position: u64) -> Outcome {
+        if position != self.position {
+            self.file.seek(SeekFrom::Start(position)).map_err(failed)?;
+            self.position = position;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn appends_between_reads_keep_all_changes() {
+        let change = |number: i64| Change {
+            key: vec![b'k'; 100_000 / usize::try_from(number).unwrap()].into(),
+            seen_revision: number,
+            ..Change::default()
+        };
+        let mut file = ChangeFile::default();
+        let mut positions = Vec::new();
+        for number in 1..=200 {
+            positions.push(file.append(&change(number)).unwrap());
+            let earlier = (number + 1) / 2;
+            let position = positions[usize::try_from(earlier).unwrap() - 1];
+            assert_eq!(file.read_at(position).unwrap(), change(earlier));
+        }
+        file.rewind().unwrap();
+        for number in 1..=200 {
+            assert_eq!(file.read_next().unwrap(), Some(change(number)));
+        }
+        assert_eq!(file.read_next().unwrap(), None);
     }
 }

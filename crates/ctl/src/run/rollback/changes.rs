@@ -9,7 +9,7 @@ use quorate_proto::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveRespons
 use quorate_proto::mvccpb::KeyValue;
 use serde::Serialize;
 
-use super::change_file::{Change, ChangeReader, ChangeWriter};
+use super::change_file::{Change, ChangeFile};
 use super::earlier::{Earlier, Verdict};
 use super::needs::Needs;
 use super::pages::Pages;
@@ -47,7 +47,8 @@ enum Action {
 }
 
 /// All changes, in the order of their keys.
-pub(super) struct Changes<File = ChangeReader> {
+#[derive(Default)]
+pub(super) struct Changes {
     pub(super) counts: Counts,
     /// True if the selection has a key in any of the compared states.
     pub(super) has_keys: bool,
@@ -58,8 +59,8 @@ pub(super) struct Changes<File = ChangeReader> {
     /// The objects of Kubernetes, whose order matters, with their positions in `object_file`.
     pub(super) objects: Vec<Written>,
     pub(super) positions: Vec<u64>,
-    pub(super) object_file: File,
-    pub(super) other_file: File,
+    pub(super) object_file: ChangeFile,
+    pub(super) other_file: ChangeFile,
 }
 
 impl Changes {
@@ -75,7 +76,7 @@ impl Changes {
         let lists_all = ctx.flags.bool("dry-run");
         let registry = registry(&ctx.flags);
         let mut needs = Needs::new(ctx, registry.clone());
-        let mut changes = Changes::new();
+        let mut changes = Changes::default();
         let mut young_keys = 0;
         // Whether each lease still exists. ID 0 stands for no lease, which never prevents a write.
         let mut leases = BTreeMap::from([(0, true)]);
@@ -130,22 +131,7 @@ impl Changes {
                 earlier.old.revision()
             ));
         }
-        changes.finish()
-    }
-}
-
-impl Changes<ChangeWriter> {
-    fn new() -> Self {
-        Self {
-            counts: Counts::default(),
-            has_keys: false,
-            stopped: Vec::new(),
-            warnings: Vec::new(),
-            objects: Vec::new(),
-            positions: Vec::new(),
-            object_file: ChangeWriter::new(),
-            other_file: ChangeWriter::new(),
-        }
+        Ok(changes)
     }
 
     fn add(
@@ -177,19 +163,6 @@ impl Changes<ChangeWriter> {
         self.objects.push(object);
         self.positions.push(self.object_file.append(&change)?);
         Ok(())
-    }
-
-    fn finish(self) -> Outcome<Changes> {
-        Ok(Changes {
-            counts: self.counts,
-            has_keys: self.has_keys,
-            stopped: self.stopped,
-            warnings: self.warnings,
-            objects: self.objects,
-            positions: self.positions,
-            object_file: self.object_file.finish()?,
-            other_file: self.other_file.finish()?,
-        })
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_kubernetes::Identity;
 
-use super::change_file::{Change, ChangeReader};
+use super::change_file::{Change, ChangeFile};
 use super::pages;
 use super::write::Writer;
 use crate::failure::Outcome;
@@ -29,9 +29,8 @@ enum Fate {
 
 /// Waits until the restored objects at these positions of the file stay. Warns about those that do not.
 pub(super) async fn write_again(
-    ctx: &Connected,
     writer: &mut Writer<'_>,
-    file: &mut ChangeReader,
+    file: &mut ChangeFile,
     positions: &[u64],
 ) -> Outcome {
     let mut has_written = !positions.is_empty();
@@ -41,7 +40,7 @@ pub(super) async fn write_again(
         show_progress("waiting for the garbage collector of Kubernetes");
         tokio::time::sleep(COLLECTION_TIME).await;
         for position in positions {
-            match fate_of(ctx, file.read_at(*position)?).await? {
+            match fate_of(writer.ctx, file.read_at(*position)?).await? {
                 Fate::Stays => {}
                 Fate::Collected(change) if rewrites < REWRITES_MAX => {
                     writer.rewrite(change).await?;

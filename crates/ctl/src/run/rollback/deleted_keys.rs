@@ -9,7 +9,7 @@ use quorate_insight::selection::Selection;
 use quorate_kubernetes::Registry;
 use quorate_proto::mvccpb::KeyValue;
 
-use super::change_file::{Change, ChangeReader, ChangeWriter};
+use super::change_file::{Change, ChangeFile};
 use crate::failure::{Failure, Outcome};
 use crate::run::backup::opened::Location;
 use crate::run::invocation::Connected;
@@ -17,7 +17,7 @@ use crate::run::past::{Past, Visitor};
 use crate::run::selection::registry;
 
 /// The deletions so far. The versions are in a temporary file.
-pub(super) struct DeletedKeys<File = ChangeReader> {
+pub(super) struct DeletedKeys {
     registry: Registry,
     target: i64,
     /// Last revision whose deletions are undone.
@@ -27,7 +27,9 @@ pub(super) struct DeletedKeys<File = ChangeReader> {
     keys: BTreeMap<Bytes, Deleted>,
     /// Number of deletions that are left out, because their keys had a lease.
     pub(super) with_lease: u64,
-    file: File,
+    file: ChangeFile,
+    /// The first error of the file while changes were visited.
+    failure: Option<Failure>,
 }
 
 /// The past of a key that was deleted.
@@ -43,7 +45,7 @@ pub(super) struct Deleted {
     pub(super) is_deleted_again: bool,
 }
 
-impl Visitor for DeletedKeys<Outcome<ChangeWriter>> {
+impl Visitor for DeletedKeys {
     fn visit(&mut self, change: deletions::Change) {
         if !change.is_part_of_deletion() {
             return;
@@ -70,49 +72,33 @@ impl Visitor for DeletedKeys<Outcome<ChangeWriter>> {
         });
         deleted.count += usize::from(begins_deletion);
         let is_newer = |kv: &KeyValue| begins_deletion && kv.mod_revision > self.target;
-        let (Some(last), Ok(file)) = (change.previous.filter(is_newer), &mut self.file) else {
+        let (Some(last), None) = (change.previous.filter(is_newer), &self.failure) else {
             return;
         };
         let stored = Change {
             old: Some(last),
             ..Change::default()
         };
-        match file.append(&stored) {
+        match self.file.append(&stored) {
             Ok(position) => deleted.position = Some(position),
-            Err(failure) => self.file = Err(failure),
+            Err(failure) => self.failure = Some(failure),
         }
-    }
-}
-
-impl<File> DeletedKeys<File> {
-    fn map_file<Other>(
-        self,
-        map: impl FnOnce(File) -> Outcome<Other>,
-    ) -> Outcome<DeletedKeys<Other>> {
-        Ok(DeletedKeys {
-            registry: self.registry,
-            target: self.target,
-            until: self.until,
-            read_until: self.read_until,
-            keys: self.keys,
-            with_lease: self.with_lease,
-            file: map(self.file)?,
-        })
     }
 }
 
 impl DeletedKeys {
     /// Begins with no deletions. Those after the revision `target` are wanted, up to `until` if it is given.
-    pub(super) fn new(ctx: &Connected, target: i64, until: Option<i64>) -> Outcome<Self> {
-        Ok(Self {
+    pub(super) fn new(ctx: &Connected, target: i64, until: Option<i64>) -> Self {
+        Self {
             registry: registry(&ctx.flags),
             target,
             until: until.unwrap_or(i64::MAX),
             read_until: None,
             keys: BTreeMap::new(),
             with_lease: 0,
-            file: ChangeWriter::new().finish()?,
-        })
+            file: ChangeFile::default(),
+            failure: None,
+        }
     }
 
     /// Reads the changes up to the present. Also returns a warning if some that follow the wanted ones cannot be read.
@@ -124,11 +110,10 @@ impl DeletedKeys {
         let location = Location::of(&ctx.flags)?;
         let past = Past::open(ctx, selection).await?;
         let next = self.read_until.unwrap_or(self.target) + 1;
-        let collector = self.map_file(|file| Ok(file.into_writer()))?;
-        let (collector, reach) = past
-            .read_from(next, location.as_ref(), 0, collector)
-            .await?;
-        let mut deleted = collector.map_file(|file| file?.finish())?;
+        let (mut deleted, reach) = past.read_from(next, location.as_ref(), 0, self).await?;
+        if let Some(failure) = deleted.failure {
+            return Err(failure);
+        }
         deleted.read_until = Some(past.revision());
         let Some(gap) = past.describe_missing(&reach).await else {
             return Ok((deleted, None));

@@ -101,7 +101,7 @@ impl<'a> Earlier<'a> {
                 ctx,
                 earlier.old.revision(),
                 until_revision,
-            )?);
+            ));
         } else if let Some(revision) = until_revision {
             let until = old_state::find(ctx, selection, Target::Revision(revision), location);
             earlier.until = Some(until.await?);

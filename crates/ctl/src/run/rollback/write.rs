@@ -66,7 +66,7 @@ impl Left {
 
 /// Collects changes, and writes them in batches.
 pub(super) struct Writer<'a> {
-    ctx: &'a Connected,
+    pub(super) ctx: &'a Connected,
     pub(super) report: &'a mut Report,
     /// Held from the deletion of replaced keys until they are created again. A signal waits for it.
     replacing: &'a Mutex<()>,
@@ -99,6 +99,7 @@ pub(super) async fn write_all(writer: &mut Writer<'_>, mut changes: Changes) -> 
                 }
             }
             Step::OtherKeys => {
+                changes.other_file.rewind()?;
                 while let Some(change) = changes.other_file.read_next()? {
                     writer.add(change).await?;
                 }
@@ -117,7 +118,7 @@ pub(super) async fn write_all(writer: &mut Writer<'_>, mut changes: Changes) -> 
         let objects = changes.objects.iter().zip(changes.positions);
         let endangered = objects.filter(|(object, _)| object.may_be_collected());
         let positions = Vec::from_iter(endangered.map(|(_, position)| position));
-        collected::write_again(writer.ctx, writer, &mut changes.object_file, &positions).await?;
+        collected::write_again(writer, &mut changes.object_file, &positions).await?;
     }
     Ok(left)
 }

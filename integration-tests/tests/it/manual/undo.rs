@@ -175,6 +175,27 @@ fn undo_of_a_running_deletion_brings_back_what_is_deleted_after_the_stop() {
 }
 
 #[test]
+fn compaction_after_the_stop_of_a_deletion_does_not_deny_the_writes() {
+    let _turn = share_machine();
+    let site = Site::start(1);
+    let output = site.sh(
+        r#"object() { quoratectl put /registry/$1 "{\"metadata\":{\"uid\":\"$1\"${2-}}}"; }
+        for path in namespaces/shop secrets/shop/first; do object $path; done
+        object namespaces/shop ',"deletionTimestamp":"t"'
+        quoratectl del /registry/secrets/shop/first
+        compact_after_stop() {
+            while quoratectl get /registry/namespaces/shop | grep -q deletionTimestamp; do sleep 0.05; done
+            quoratectl compaction 5
+        }
+        compact_after_stop &
+        quoratectl undo --namespace shop --yes 2>&1 || echo failed
+        wait"#,
+    );
+    assert_has(&output, &["failed", "is incomplete", "may be missing"]);
+    assert!(!output.contains("nothing was changed"), "{output}");
+}
+
+#[test]
 fn rest_of_a_stopped_deletion_is_undone_only_in_its_namespace_and_not_for_ever() {
     let _turn = share_machine();
     let site = Site::start(1);

@@ -138,6 +138,7 @@ impl<'a> Earlier<'a> {
 
     /// Limits all further comparisons to the rest of the deletions of these namespaces and definitions.
     pub(super) fn follow_up(&mut self, containers: Vec<Selection>) {
+        self.old.follows_writes = true;
         if let Some(deleted) = &mut self.deleted
             && let Some(revision) = deleted.read_until()
         {

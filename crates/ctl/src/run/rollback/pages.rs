@@ -46,6 +46,8 @@ pub(super) struct Pages<'a> {
     request: RangeRequest,
     has_more: bool,
     page: VecDeque<KeyValue>,
+    /// True once the command has written keys, which an error must then not deny.
+    pub(super) follows_writes: bool,
 }
 
 impl Origin {
@@ -80,13 +82,17 @@ impl<'a> Pages<'a> {
             request: request(selection, revision, PAGE_KEYS_MAX),
             has_more: true,
             page: VecDeque::new(),
+            follows_writes: false,
         }
     }
 
     /// Begins again with other keys.
     pub(super) fn select(self, selection: &Selection) -> Self {
         let revision = self.revision();
-        Self::new(self.ctx, self.origin, selection, revision)
+        Self {
+            follows_writes: self.follows_writes,
+            ..Self::new(self.ctx, self.origin, selection, revision)
+        }
     }
 
     /// Leaves out the values.
@@ -180,9 +186,13 @@ impl<'a> Pages<'a> {
         };
         let revision = self.request.revision;
         let cause = format!("revision {revision} was compacted during the comparison");
+        let effect = match self.follows_writes {
+            true => "objects that Kubernetes is still deleting may be missing",
+            false => "nothing was changed",
+        };
         let location = location.take().ok_or_else(|| {
             Failure::error(format!(
-                "{cause}, and nothing was changed; specify a backup with --url or --from-snapshot"
+                "{cause}, and {effect}; specify a backup with --url or --from-snapshot"
             ))
         })?;
         TextOutput::of(&self.ctx.flags).line(&format!("Continuing from the archive: {cause}"));

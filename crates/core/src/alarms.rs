@@ -37,7 +37,12 @@ impl Alarms {
 
     /// Returns true if any member has an active alarm of this type.
     pub fn is_active(&self, alarm: AlarmType) -> bool {
-        self.active.iter().any(|(_, a)| *a == alarm as i32)
+        self.has(alarm.into())
+    }
+
+    /// Returns true if any member has an active alarm of the type with this number.
+    pub(crate) fn has(&self, alarm: i32) -> bool {
+        self.active.iter().any(|(_, a)| *a == alarm)
     }
 
     /// Returns the active alarms of a type, ordered by member and type. [`AlarmType::None`] selects all.

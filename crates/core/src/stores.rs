@@ -5,7 +5,7 @@ use quorate_auth::{AuthStore, Identity, Stage};
 use quorate_backend::Backend;
 use quorate_lease::Lessor;
 use quorate_mvcc::{ReadLimit, Store, WorkMeter};
-use quorate_proto::alarms::ALARM_TYPES;
+use quorate_proto::alarms::Alarm;
 use quorate_proto::etcdserverpb::{self as pb, AlarmType};
 
 use crate::alarms::Alarms;
@@ -61,14 +61,14 @@ impl Stores {
                 | Request::LeaseGrant(_)
                 | Request::LeaseRevoke(_)
         );
-        for alarm in ALARM_TYPES.into_iter().rev() {
-            if !self.alarms.is_active(alarm) {
+        for &alarm in Alarm::ALL {
+            if !self.alarms.has(alarm as i32) {
                 continue;
             }
             match alarm {
-                AlarmType::Corrupt if writes => return Err(Error::Corrupt),
-                AlarmType::Nospace if quota::cost(request) > 0 => return Err(Error::NoSpace),
-                AlarmType::Corrupt | AlarmType::Nospace | AlarmType::None => {}
+                Alarm::Corrupt if writes => return Err(Error::Corrupt),
+                Alarm::NoSpace if quota::cost(request) > 0 => return Err(Error::NoSpace),
+                Alarm::Corrupt | Alarm::NoSpace => {}
             }
         }
         Ok(())

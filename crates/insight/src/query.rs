@@ -3,6 +3,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
+use quorate_proto::alarms::Alarm;
 use quorate_proto::etcdserverpb as pb;
 use serde::Serialize;
 
@@ -205,7 +206,7 @@ pub async fn scan_space(source: &impl Source, prefix: &[u8]) -> Result<Space, Fa
         file_bytes: status.db_size,
         free_bytes: status.db_size.saturating_sub(status.db_size_in_use),
         quota_bytes: status.db_size_quota,
-        is_full: StatusError::NoSpace.is_in(&status),
+        is_full: StatusError::Alarm(Alarm::NoSpace).is_in(&status),
         ..Space::default()
     })
 }

@@ -1,6 +1,6 @@
 //! The errors and warnings of a status. The protocol carries them as text, and only this file interprets that.
-use quorate_proto::alarms::ALARM_TYPES;
-use quorate_proto::etcdserverpb::{AlarmType, StatusResponse};
+use quorate_proto::alarms::Alarm;
+use quorate_proto::etcdserverpb::StatusResponse;
 
 /// Text between a warning about the backup and its cause.
 pub const BACKUP_CAUSE: &str = "; the archive reports: ";
@@ -20,10 +20,8 @@ pub const LOST_FILES: &str =
 pub enum StatusError {
     /// The member has no leader.
     NoLeader,
-    /// The alarm `NOSPACE` is active.
-    NoSpace,
-    /// The alarm `CORRUPT` is active.
-    Corrupt,
+    /// This alarm is active.
+    Alarm(Alarm),
     /// The database is near its quota.
     Quota,
     /// The disk is nearly full.
@@ -49,7 +47,8 @@ impl StatusError {
             (BACKUP_CAUSE, Self::Backup),
             ("no leader", Self::NoLeader),
         ];
-        let alarms = ALARM_TYPES.map(|alarm| (alarm.as_str_name(), Self::of_alarm(alarm)));
+        let alarms = Alarm::ALL.iter();
+        let alarms = alarms.map(|&alarm| (alarm.name(), Self::Alarm(alarm)));
         let others = [
             ("quota", Self::Quota),
             ("disk", Self::Disk),
@@ -61,14 +60,6 @@ impl StatusError {
             .chain(others)
             .find(|(part, _)| text.contains(part));
         found.map_or(Self::Other, |(_, kind)| kind)
-    }
-
-    fn of_alarm(alarm: AlarmType) -> Self {
-        match alarm {
-            AlarmType::Nospace => Self::NoSpace,
-            AlarmType::Corrupt => Self::Corrupt,
-            AlarmType::None => Self::Other,
-        }
     }
 
     /// Returns true if a status has an entry of this kind.
@@ -85,7 +76,7 @@ impl StatusError {
     /// Returns true for an alarm, which all members report alike.
     #[must_use]
     pub fn is_alarm(self) -> bool {
-        matches!(self, Self::NoSpace | Self::Corrupt)
+        matches!(self, Self::Alarm(_))
     }
 }
 

@@ -4,8 +4,9 @@ use std::rc::Rc;
 
 use quorate_client::{CallError, Client, Deadline, RetryPolicy, Settings};
 use quorate_go_std::strconv::parse_uint;
+use quorate_proto::alarms::Alarm;
 use quorate_proto::etcdserverpb::{
-    AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse, HashKvRequest,
+    AlarmRequest, AlarmResponse, DefragmentRequest, DefragmentResponse, HashKvRequest,
     MemberListRequest, MemberListResponse, MoveLeaderRequest, MoveLeaderResponse, RangeRequest,
     RangeResponse, StatusRequest, StatusResponse,
 };
@@ -181,10 +182,9 @@ async fn alarms(client: &Client, deadline: Deadline) -> String {
     if answer.alarms.is_empty() {
         return String::new();
     }
-    let names = answer.alarms.iter().map(|alarm| match alarm.alarm() {
-        AlarmType::Nospace => "NOSPACE ",
-        AlarmType::Corrupt => "CORRUPT ",
-        AlarmType::None => "UNKNOWN ",
+    let names = answer.alarms.iter().map(|alarm| {
+        let name = Alarm::of(alarm.alarm).map_or("UNKNOWN", Alarm::name);
+        format!("{name} ")
     });
     format!("Active Alarm(s): {}", names.collect::<String>())
 }

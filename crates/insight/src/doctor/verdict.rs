@@ -1,5 +1,7 @@
 //! The checks of problems that affect clients, and the one sentence that summarizes a report.
 
+use quorate_proto::alarms::Alarm;
+use quorate_proto::etcdserverpb::StatusResponse;
 use serde::Serialize;
 
 use super::{Examined, Report, age, recommend};
@@ -123,42 +125,52 @@ impl Report {
         }
     }
 
-    /// Adds a critical finding if a member reports the alarm CORRUPT, and one for NOSPACE.
+    /// Adds a critical finding for each alarm that a member reports.
     fn check_alarms(&mut self, members: &[Examined]) {
-        let statuses = || members.iter().filter_map(|m| m.status.as_ref().ok());
-        let has_alarm = |kind: StatusError| statuses().any(|status| kind.is_in(status));
-        if has_alarm(StatusError::Corrupt) {
-            let errors = || statuses().flat_map(|status| &status.errors);
-            let flagged = members.iter().filter(|m| {
-                errors().any(|text| StatusError::Corrupt.is_raised_for(text, m.member.id))
-            });
-            let names = String::from_iter(
-                flagged.map(|m| format!(" The alarm was raised for {}.", m.label())),
-            );
-            let problem =
-                format!("Writes are refused: the members have diverged (alarm CORRUPT).{names}");
-            let finding = self.add(
-                "alarm",
-                None,
-                problem,
-                "compare hashes to find the diverged member",
-            );
-            finding.critical().run("endpoint hashkv --cluster");
-        }
-        if has_alarm(StatusError::NoSpace) {
-            let problem = "Writes are refused: the database is full (alarm NOSPACE).";
-            let revision = statuses()
-                .filter_map(|status| Some(status.header?.revision))
-                .max()
-                .unwrap_or(0);
-            let remedy = format!(
-                "find the largest prefixes, and delete unneeded keys; to discard all history up to now, run `quoratectl compaction {revision}`"
-            );
-            self.add("alarm", None, problem.to_owned(), &remedy)
-                .critical()
-                .run("du");
+        for &alarm in Alarm::ALL {
+            if !statuses(members).any(|status| StatusError::Alarm(alarm).is_in(status)) {
+                continue;
+            }
+            match alarm {
+                Alarm::Corrupt => self.report_divergence(members),
+                Alarm::NoSpace => self.report_full_database(members),
+            }
         }
     }
+
+    fn report_divergence(&mut self, members: &[Examined]) {
+        let alarm = StatusError::Alarm(Alarm::Corrupt);
+        let errors = || statuses(members).flat_map(|status| &status.errors);
+        let flagged = members
+            .iter()
+            .filter(|m| errors().any(|text| alarm.is_raised_for(text, m.member.id)));
+        let names =
+            String::from_iter(flagged.map(|m| format!(" The alarm was raised for {}.", m.label())));
+        let problem =
+            format!("Writes are refused: the members have diverged (alarm CORRUPT).{names}");
+        let remedy = "compare hashes to find the diverged member";
+        let finding = self.add("alarm", None, problem, remedy);
+        finding.critical().run("endpoint hashkv --cluster");
+    }
+
+    fn report_full_database(&mut self, members: &[Examined]) {
+        let problem = "Writes are refused: the database is full (alarm NOSPACE).";
+        let revision = statuses(members)
+            .filter_map(|status| Some(status.header?.revision))
+            .max()
+            .unwrap_or(0);
+        let remedy = format!(
+            "find the largest prefixes, and delete unneeded keys; to discard all history up to now, run `quoratectl compaction {revision}`"
+        );
+        self.add("alarm", None, problem.to_owned(), &remedy)
+            .critical()
+            .run("du");
+    }
+}
+
+/// Returns the statuses of the members that have responded.
+fn statuses(members: &[Examined]) -> impl Iterator<Item = &StatusResponse> {
+    members.iter().filter_map(|m| m.status.as_ref().ok())
 }
 
 /// Returns whether the cluster has a quorum, or `None` if too few members have responded to tell.

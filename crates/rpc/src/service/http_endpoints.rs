@@ -5,7 +5,7 @@ use quorate_frontend::metrics::HealthCheck;
 use quorate_frontend::redirect::redirect;
 use quorate_frontend::{Code, HealthReport, HttpRequest, HttpResponse, Message, Report, Status};
 use quorate_insight::status_error::BEHIND;
-use quorate_proto::alarms::ALARM_TYPES;
+use quorate_proto::alarms::Alarm;
 use quorate_proto::etcdserverpb as pb;
 
 use super::context::Context;
@@ -259,8 +259,7 @@ async fn unhealthy_reason(context: &Context, request: &HttpRequest) -> Option<St
             continue;
         }
         report_health(context, HealthReport::Alarm(text));
-        let is_known = ALARM_TYPES.contains(&alarm.alarm());
-        let shown = if is_known { &*name } else { "UNKNOWN" };
+        let shown = Alarm::of(alarm.alarm).map_or("UNKNOWN", Alarm::name);
         return Some(format!("ALARM {shown}"));
     }
     let is_serializable = query_values(request, "serializable")
@@ -359,9 +358,9 @@ async fn run_check(context: &Context, check: HealthCheck) -> Result<(), String> 
         }
         HealthCheck::LinearizableRead => check_read(context, false).await,
         HealthCheck::DataCorruption => {
-            let shows_corruption = |alarm: &pb::AlarmMember| match alarm.alarm() {
-                pb::AlarmType::Corrupt => true,
-                pb::AlarmType::Nospace | pb::AlarmType::None => false,
+            let shows_corruption = |alarm: &pb::AlarmMember| match Alarm::of(alarm.alarm) {
+                Some(Alarm::Corrupt) => true,
+                Some(Alarm::NoSpace) | None => false,
             };
             if context.handles.view.alarms().iter().any(shows_corruption) {
                 Err("alarm activated: CORRUPT".to_owned())

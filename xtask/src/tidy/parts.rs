@@ -26,11 +26,13 @@ pub(super) fn parts_use_only_earlier_parts(tree: &Tree) -> Vec<String> {
             continue;
         };
         for (at, line) in text.lines().enumerate() {
-            let used = line
-                .split_once("crate::parts::")
-                .map(|(_, rest)| first_word(rest));
-            let uses_later_part =
-                used.is_some_and(|used| position(used).is_none_or(|used| used > own));
+            let is_later = |used: usize| used > own;
+            let mut named = line.split("parts::").skip(1).map(first_word);
+            // In the file of a part itself, `super` is the folder of all parts.
+            let is_root = path == format!("{FOLDER}{part}.rs");
+            let mut siblings = line.split("super::").skip(1).map(first_word);
+            let uses_later_part = named.any(|used| position(used).is_none_or(is_later))
+                || (is_root && siblings.any(|used| position(used).is_some_and(is_later)));
             let mut words = line.split(|c: char| !c.is_alphanumeric());
             let uses_member = words.any(|word| word == "Member")
                 && !line.contains("pb::Member")
@@ -67,6 +69,8 @@ mod tests {
         };
         assert_eq!(count("high/a.rs", "use crate::parts::low::Low;"), 0);
         assert_eq!(count("low.rs", "use crate::parts::high::High;"), 1);
+        assert_eq!(count("low.rs", "use crate::{Error, parts::high};"), 1);
+        assert_eq!(count("low.rs", "use super::high;"), 1);
         assert_eq!(count("low.rs", "use crate::{Error, Member};"), 1);
         assert_eq!(count("unlisted.rs", ""), 1);
     }

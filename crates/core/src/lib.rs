@@ -53,12 +53,19 @@
 //! use quorate_core::{Alarms, ApplyResult, Cluster, ClusterMember, Settings, RecoveredLog, Member, SubmitResult, Proposal, Request, Stores, Submission, Token};
 //! use quorate_core::{quorate_auth as auth, quorate_backend::Backend, quorate_disk::SimDisk, quorate_lease as lease, quorate_mvcc as mvcc, slog};
 //!
-//! /// Does the member's work, and returns the responses to its callers.
-//! fn drive(member: &mut Member, wal: &mut Wal) -> Result<Vec<(Token, SubmitResult)>, Box<dyn Error>> {
-//!     let mut replies = Vec::new();
+//! /// The results of a member's work for its clients.
+//! #[derive(Default)]
+//! struct Served {
+//!     is_ready: bool,
+//!     replies: Vec<(Token, SubmitResult)>,
+//! }
+//!
+//! /// Does the member's work.
+//! fn drive(member: &mut Member, wal: &mut Wal, served: &mut Served) -> Result<(), Box<dyn Error>> {
 //!     loop {
 //!         let output = member.take_output();
-//!         replies.extend(output.replies);
+//!         served.is_ready |= output.ready;
+//!         served.replies.extend(output.replies);
 //!         if let Some(why) = output.fatal {
 //!             return Err(why.into());
 //!         }
@@ -67,7 +74,7 @@
 //!             member.handle_flushed();
 //!         }
 //!         if output.persist.is_empty() {
-//!             return Ok(replies);
+//!             return Ok(());
 //!         }
 //!         let synced = wal.append(&output.persist)?;
 //!         member.handle_synced(&synced);
@@ -104,16 +111,22 @@
 //! let logger = slog::Logger::root(slog::Discard, slog::o!());
 //! let mut member = Member::start(settings, log, stores, &logger, 0)?;
 //!
-//! // The member elects itself within two election timeouts.
-//! for now_ms in (100..=2_000).step_by(100) {
+//! // Clients may be served once the member has elected and published itself.
+//! let mut served = Served::default();
+//! let mut now_ms = 0;
+//! while !served.is_ready {
+//!     now_ms += 100;
 //!     member.handle_tick(now_ms);
-//!     drive(&mut member, &mut wal)?;
+//!     drive(&mut member, &mut wal, &mut served)?;
 //! }
+//!
+//! // A request arrives between two ticks.
+//! member.handle_time(now_ms + 30);
 //! let put = PutRequest { key: "greeting".into(), value: "hello".into(), ..Default::default() };
 //! let proposal = Proposal { token: Token(5), request: Request::Put(put), raw: None, identity: auth::Identity::NONE };
 //! member.handle_submissions(vec![Submission::Propose(proposal)]);
-//! let replies = drive(&mut member, &mut wal)?;
-//! assert!(matches!(&replies[..], [(Token(5), SubmitResult::Applied(ApplyResult::Put(put)))] if put.revision == 2));
+//! drive(&mut member, &mut wal, &mut served)?;
+//! assert!(matches!(&served.replies[..], [(Token(5), SubmitResult::Applied(ApplyResult::Put(put)))] if put.revision == 2));
 //! # Ok(())
 //! # }
 //! ```
@@ -174,7 +187,6 @@ mod redact;
 mod renamed;
 mod rng;
 mod settings;
-mod size_text;
 mod state_summary;
 mod status;
 mod stores;
@@ -202,9 +214,7 @@ pub use applied_times::{
     AppliedTimes, Contact, DatedMark, Observation, TimeMark, Timekeeper, clock_correction,
 };
 #[doc(hidden)]
-pub use applier::{Applier, ApplyError, ApplySettings, CommittedEntry};
-#[doc(hidden)]
-pub use applier::{LongWriteJob, LongWriteResult};
+pub use applier::{ApplyError, CommittedEntry, LongWriteJob, LongWriteResult};
 pub use auto_compaction::AutoCompaction;
 pub use cluster::{ChangeError, Cluster, Member as ClusterMember, RestoreError};
 #[doc(hidden)]
@@ -213,6 +223,9 @@ pub use digest::{DIGEST_KEY, digest_of_row, digest_row, fold_digest, unknown_dig
 pub use driver::admission::{
     Admission, AdmissionError, AdmissionLimits, Admitted, FairQueue, Flow, OPERATION_COST, Ticket,
 };
+pub use driver::api_handles::{Handles, ReplySink, RequestQueue};
+#[doc(hidden)]
+pub use driver::applier::{Applier, ApplySettings};
 #[doc(hidden)]
 pub use driver::comparison::{
     ComparisonReport, ComparisonTask, MemberComparison, SummaryProgress, TaskResult,
@@ -236,12 +249,13 @@ pub use driver::image::{
 pub use driver::lag_watchdog::{LAG_CHECK_MS, LagWatchdog};
 #[doc(hidden)]
 pub use driver::replacement::{ReplacementStep, replacement_steps};
+pub use driver::size_text::humanized;
 #[doc(hidden)]
 pub use driver::state_check::DigestResponse;
 pub use error::Error;
 #[doc(hidden)]
 pub use feed::{FEEDS_MAX, FeedError, FeedId, FeedReply};
-pub use handles::{CurrentStores, Handles, ReplySink, RequestQueue, StoreHandles};
+pub use handles::{CurrentStores, StoreHandles};
 #[doc(hidden)]
 pub use has_started::HasStarted;
 #[doc(hidden)]
@@ -276,7 +290,6 @@ pub use raft_conversion::CONF_STATE_KEY;
 pub use redact::{delete_text, put_text, range_text, request_text, txn_text};
 pub use renamed::*;
 pub use settings::{Settings, request_timeout_ms};
-pub use size_text::humanized;
 #[doc(hidden)]
 pub use state_summary::{StateCapture, StateSummary};
 #[doc(hidden)]

@@ -5,7 +5,7 @@ use crate::feed::Subscriptions;
 use crate::handles::{CurrentStores, StoreHandles};
 use crate::output::FailureKind;
 use crate::parts::applying::Applying;
-use crate::parts::context::{Context, Stopwatch};
+use crate::parts::context::Context;
 use crate::parts::elections::Elections;
 use crate::parts::guard::{DataGuard, View};
 use crate::parts::leases::Leases;
@@ -61,11 +61,6 @@ pub struct Member {
 }
 
 impl Member {
-    /// Sets the clock for measurements. Without one, all durations are 0.
-    pub fn set_stopwatch(&mut self, stopwatch: Stopwatch) {
-        self.cx.stopwatch = stopwatch;
-    }
-
     /// Returns the handles with which other threads read the stores.
     pub fn current_stores(&self) -> CurrentStores {
         self.cx.current_stores.clone()
@@ -89,7 +84,7 @@ impl Member {
     /// Returns the cause of the first fatal error, or `None` if there was none.
     #[doc(hidden)]
     pub fn failure_kind(&self) -> Option<FailureKind> {
-        self.cx.failure
+        self.cx.failure()
     }
 
     /// Stops the member. Every waiting caller gets a result. Afterwards, only [`Self::take_output`] may be called.

@@ -13,7 +13,7 @@ use crate::{
 
 /// The work that has arisen since the driver last took it, each kind in its order. The driver must do all of it.
 ///
-/// Later releases add fields, which stay empty unless a setting asks for them. So always end a pattern with `..`.
+/// Later releases add fields, which a driver may ignore unless it turns on their settings. So always end a pattern with `..`.
 #[derive(Default)]
 pub struct Output {
     /// Batches to append to the write-ahead log, in order. Report the sync with [`crate::Member::handle_synced`].

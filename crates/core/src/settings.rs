@@ -59,9 +59,14 @@ pub struct Settings {
     /// Members of the cluster that this one joins.
     #[doc(hidden)]
     pub remotes: Vec<pb::Member>,
-    /// See [`Member::set_new_history`](crate::Member::set_new_history).
+    /// True if the cluster was restarted on purpose, from a backup or with this member as the only one left. Members with the
+    /// previous lineage are then no evidence for a loss. For a few seconds, only members that are known to share the new one are accepted.
     pub is_new_history: bool,
-    /// See [`Member::expect_member_lists`](crate::Member::expect_member_lists).
+    /// True if the driver requests the lists of members that contact this one, and passes them to
+    /// [`Member::handle_member_list`](crate::Member::handle_member_list).
+    ///
+    /// An initial member that has had no leader yet then waits for the list of a member before it votes for it or follows
+    /// it. The list shows whether this member has run before and lost its data. The first election of a cluster does not wait.
     pub expects_member_lists: bool,
     /// Milliseconds after which the member stops unless it has had a leader.
     #[doc(hidden)]
@@ -72,7 +77,8 @@ pub struct Settings {
     /// True if the member reports the revisions of its own requests, with their authors.
     #[doc(hidden)]
     pub keeps_authors: bool,
-    /// See [`Member::enable_priority_requests`](crate::Member::enable_priority_requests).
+    /// True if lease revocations are accepted up to twice [`Thresholds::apply_gap`], so that an overloaded member still releases keys.
+    /// Source: etcd v3.7.1 server/etcdserver/util.go `exceedsRequestLimit`.
     pub has_priority_requests: bool,
     /// True if a leader transfers leadership while its disk is stalled or full, or its database is damaged.
     #[doc(hidden)]
@@ -98,7 +104,7 @@ pub struct Settings {
     /// True if jobs read the entries for lagging followers from the WAL. Otherwise these stay in memory.
     #[doc(hidden)]
     pub reads_wal: bool,
-    /// Clock for measurements.
+    /// Clock for measurements. With the default one, all durations are 0.
     pub stopwatch: Stopwatch,
     /// Limits of queues and batches, and sizes that select a code path.
     pub thresholds: Thresholds,

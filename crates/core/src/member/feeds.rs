@@ -6,6 +6,8 @@ use crate::CommittedEntry;
 use crate::feed::{FeedError, FeedId, FeedReply, Location, Subscriptions};
 use crate::raft_conversion::wal_entry_from_raft;
 
+// `cargo xtask promises` fails if the attribute of this block moves to its methods.
+#[doc(hidden)]
 impl Member {
     /// Opens a feed, and keeps the write-ahead log from the entry `first` on for it.
     ///
@@ -14,7 +16,6 @@ impl Member {
     ///
     /// # Errors
     /// [`FeedError::TooMany`], [`FeedError::Stopped`].
-    #[doc(hidden)]
     pub fn open_feed(&mut self, first: u64, lag_bytes_max: u64) -> Result<FeedId, FeedError> {
         let applied = self.applying.applied().index;
         self.feeds().open(first, lag_bytes_max, applied)
@@ -22,21 +23,18 @@ impl Member {
 
     /// Requests the entries from `next` on, and stops keeping earlier ones for this feed. [`Self::take_output`] returns
     /// one reply, once there is an entry or the feed has ended.
-    #[doc(hidden)]
     pub fn request_feed(&mut self, id: FeedId, next: u64) {
         self.feeds().request(id, next);
     }
 
     /// Keeps the write-ahead log from the entry `first` on for a feed, without a request. A feed that has ended begins anew
     /// if `first` has advanced.
-    #[doc(hidden)]
     pub fn keep_feed_from(&mut self, id: FeedId, first: u64) {
         let applied = self.applying.applied().index;
         self.feeds().keep_from(id, first, applied);
     }
 
     /// Closes a feed, also one that has ended. Its last request gets no reply.
-    #[doc(hidden)]
     pub fn close_feed(&mut self, id: FeedId) {
         self.feeds().close(id);
     }

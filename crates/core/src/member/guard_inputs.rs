@@ -7,81 +7,6 @@ use crate::parts::guard::Introduction;
 use crate::parts::guard::View;
 
 impl Member {
-    /// Handles the result of a request for the lineage summary of a peer in [`Output::introductions`](crate::Output::introductions). Without a
-    /// usable response, the peer is asked again later; one with another lineage no longer counts as having a leader.
-    #[doc(hidden)]
-    pub fn handle_introduction(&mut self, id: MemberId, introduction: Introduction) {
-        let Some(request) = self.guard.end_request(id, &introduction) else {
-            return;
-        };
-        // The summary counts only if it is from the expected member, because its address may lead to another one by now.
-        if let Some(summary) = introduction.summary_of(id)
-            && summary.is_running
-        {
-            self.handle_history_summary(summary);
-        }
-        let (guard, cx, view) = self.split_guard();
-        guard.judge_response(cx, view, request, &introduction);
-    }
-
-    /// Handles the lineage summary of a peer, from its request or its response. Completes this member's lineage from
-    /// it, and decides whether raft may exchange messages with the peer. If the peer has another lineage, this member
-    /// may have to stop, as the table in `parts/guard/introductions.rs` says.
-    #[doc(hidden)]
-    pub fn handle_history_summary(&mut self, summary: &LineageSummary) {
-        let (guard, cx, view) = self.split_guard();
-        let is_admitted = guard.judge_summary(cx, view, summary);
-        if is_admitted && self.node.is_leader() && !self.guard.is_suspended() {
-            // The peer may have just started, and cannot serve before it knows the leader. So heartbeats are sent at
-            // once.
-            self.node.ping();
-            self.process_ready();
-        }
-    }
-
-    /// Suspends the member, unless it is suspended already. `cause` names the lost file.
-    #[doc(hidden)]
-    pub fn suspend(&mut self, cause: String) {
-        if self.guard.is_suspended() {
-            return;
-        }
-        // The others then need not wait for an election timeout.
-        self.transfer_leadership_for_stop();
-        self.guard.begin_suspension(&self.cx, cause);
-        self.update_raft_status();
-    }
-
-    /// Ends a suspension. To Raft, it was like a pause of the process.
-    #[doc(hidden)]
-    pub fn resume(&mut self) {
-        self.guard.end_suspension(&self.cx);
-        self.update_raft_status();
-    }
-
-    /// Returns the lineage with all its branches, unless the member does not keep one.
-    #[doc(hidden)]
-    pub fn lineage(&self) -> Option<&Lineage> {
-        self.guard.lineage()
-    }
-
-    /// Returns the lineage summary that this member sends to its peers.
-    #[doc(hidden)]
-    pub fn history_summary(&self) -> LineageSummary {
-        self.history_summary_for(None)
-    }
-
-    /// Returns the lineage summary with which this member responds to a request that has the summary `asker`.
-    #[doc(hidden)]
-    pub fn history_summary_for(&self, asker: Option<&LineageSummary>) -> LineageSummary {
-        let view = View {
-            node: &self.node,
-            stores: &self.stores,
-            applying: &self.applying,
-            peers: &self.peers,
-        };
-        self.guard.history_summary_for(&self.cx, view, asker)
-    }
-
     /// Checks the member list of another member, which the server requests after that member has contacted this one,
     /// and asks that member for its lineage summary. `is_read_since` is true if a linearizable read succeeded on this
     /// member after the response. A sole voter that has applied all committed entries needs no such read.
@@ -101,6 +26,24 @@ impl Member {
         guard.handle_member_list(cx, view, from, members, is_read_since);
     }
 
+    /// Returns the lineage with all its branches, unless the member does not keep one.
+    #[doc(hidden)]
+    pub fn lineage(&self) -> Option<&Lineage> {
+        self.guard.lineage()
+    }
+
+    /// Returns the lineage summary with which this member responds to a request that has the summary `asker`.
+    #[doc(hidden)]
+    pub fn history_summary_for(&self, asker: Option<&LineageSummary>) -> LineageSummary {
+        let view = View {
+            node: &self.node,
+            stores: &self.stores,
+            applying: &self.applying,
+            peers: &self.peers,
+        };
+        self.guard.history_summary_for(&self.cx, view, asker)
+    }
+
     /// Handles a peer's claim that this member was removed. If it is believed, [`Output::is_rejected`](crate::Output::is_rejected)
     /// follows. The peer repeats the claim.
     #[doc(hidden)]
@@ -108,20 +51,60 @@ impl Member {
         self.guard
             .handle_rejection(&mut self.cx, &self.stores.cluster, from);
     }
+}
 
-    /// Records that this history was restarted on purpose, from a backup or with this member as the only one left.
-    /// Members with the previous history are then no evidence for a loss. For `CONFIRMED_ONLY_MS`, only members that
-    /// are known to share the new history are accepted.
-    pub fn set_new_history(&mut self) {
-        self.guard.set_new_history(&self.cx, &self.stores.cluster);
+// `cargo xtask promises` fails if the attribute of this block moves to its methods.
+#[doc(hidden)]
+impl Member {
+    /// Handles the result of a request for the lineage summary of a peer in [`Output::introductions`](crate::Output::introductions). Without a
+    /// usable response, the peer is asked again later; one with another lineage no longer counts as having a leader.
+    pub fn handle_introduction(&mut self, id: MemberId, introduction: Introduction) {
+        let Some(request) = self.guard.end_request(id, &introduction) else {
+            return;
+        };
+        // The summary counts only if it is from the expected member, because its address may lead to another one by now.
+        if let Some(summary) = introduction.summary_of(id)
+            && summary.is_running
+        {
+            self.handle_history_summary(summary);
+        }
+        let (guard, cx, view) = self.split_guard();
+        guard.judge_response(cx, view, request, &introduction);
     }
 
-    /// Announces that the caller requests the lists of members that contact this one, and passes them to
-    /// [`Self::handle_member_list`]. Call it before the first message.
-    ///
-    /// An initial member that has had no leader yet then waits for the list of a member before it votes for it or follows
-    /// it. The list shows whether this member has run before and lost its data. The first election of a cluster does not wait.
-    pub fn expect_member_lists(&mut self) {
-        self.guard.expect_member_lists(&self.node);
+    /// Handles the lineage summary of a peer, from its request or its response. Completes this member's lineage from
+    /// it, and decides whether raft may exchange messages with the peer. If the peer has another lineage, this member
+    /// may have to stop, as the table in `parts/guard/introductions.rs` says.
+    pub fn handle_history_summary(&mut self, summary: &LineageSummary) {
+        let (guard, cx, view) = self.split_guard();
+        let is_admitted = guard.judge_summary(cx, view, summary);
+        if is_admitted && self.node.is_leader() && !self.guard.is_suspended() {
+            // The peer may have just started, and cannot serve before it knows the leader. So heartbeats are sent at
+            // once.
+            self.node.ping();
+            self.process_ready();
+        }
+    }
+
+    /// Suspends the member, unless it is suspended already. `cause` names the lost file.
+    pub fn suspend(&mut self, cause: String) {
+        if self.guard.is_suspended() {
+            return;
+        }
+        // The others then need not wait for an election timeout.
+        self.transfer_leadership_for_stop();
+        self.guard.begin_suspension(&self.cx, cause);
+        self.update_raft_status();
+    }
+
+    /// Ends a suspension. To Raft, it was like a pause of the process.
+    pub fn resume(&mut self) {
+        self.guard.end_suspension(&self.cx);
+        self.update_raft_status();
+    }
+
+    /// Returns the lineage summary that this member sends to its peers.
+    pub fn history_summary(&self) -> LineageSummary {
+        self.history_summary_for(None)
     }
 }

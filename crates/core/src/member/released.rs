@@ -1,6 +1,7 @@
 //! The types and methods with which programs for the releases up to 0.1.5 start and drive a member. They only convert from and to
 //! [`Settings`] and [`Output`](crate::Output), whose fields have the documentation. Their structs cannot gain fields.
 #![expect(deprecated, reason = "this module implements the deprecated items")]
+#![expect(missing_docs, reason = "the successors of the fields have them")]
 
 use quorate_backend::FlushJob;
 use quorate_mvcc::CompactionJob;
@@ -11,11 +12,11 @@ use super::Member;
 use crate::output::take_removals;
 use crate::{
     AutoCompaction, ListJob, LogEvent, PeerChange, RecoveredLog, Settings, SnapshotInstall,
-    SnapshotSource, SnapshotToSave, Stores, SubmitResult, Thresholds, Token, request_timeout_ms,
+    SnapshotSource, SnapshotToSave, Stopwatch, Stores, SubmitResult, Thresholds, Token,
+    request_timeout_ms,
 };
 
 /// Earlier form of [`Settings`].
-#[doc(hidden)]
 #[deprecated(note = "use `Settings`")]
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -45,7 +46,6 @@ pub struct Config {
 }
 
 /// Limits of a member's queues and batches, as a part of [`Config`].
-#[doc(hidden)]
 #[deprecated(note = "use `Thresholds`")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
@@ -70,7 +70,6 @@ pub struct Bounds {
 }
 
 /// Earlier form of [`Output`](crate::Output).
-#[doc(hidden)]
 #[deprecated(note = "use `Output`")]
 #[derive(Default)]
 pub struct Actions {
@@ -228,7 +227,6 @@ impl Member {
     ///
     /// # Errors
     /// Those of [`Self::start`].
-    #[doc(hidden)]
     #[deprecated(note = "use `start`")]
     pub fn new(
         config: Config,
@@ -241,7 +239,6 @@ impl Member {
     }
 
     /// Earlier form of [`Self::take_output`].
-    #[doc(hidden)]
     #[deprecated(note = "use `take_output`")]
     pub fn take_actions(&mut self) -> Actions {
         let output = self.take_queued_output();
@@ -267,10 +264,33 @@ impl Member {
     }
 
     /// Returns the next long list to build. A driver that never calls this gets all lists from the member itself.
-    #[doc(hidden)]
     #[deprecated(note = "use `Output::list_job`")]
     pub fn take_list_job(&mut self) -> Option<ListJob> {
         self.cx.settings.has_list_jobs = true;
         self.leases.start_list_job(&self.stores)
+    }
+
+    /// Earlier form of [`Settings::stopwatch`].
+    #[deprecated(note = "use `Settings::stopwatch`")]
+    pub fn set_stopwatch(&mut self, stopwatch: Stopwatch) {
+        self.cx.settings.stopwatch = stopwatch;
+    }
+
+    /// Earlier form of [`Settings::has_priority_requests`].
+    #[deprecated(note = "use `Settings::has_priority_requests`")]
+    pub fn enable_priority_requests(&mut self) {
+        self.cx.settings.has_priority_requests = true;
+    }
+
+    /// Earlier form of [`Settings::is_new_history`].
+    #[deprecated(note = "use `Settings::is_new_history`")]
+    pub fn set_new_history(&mut self) {
+        self.guard.set_new_history(&self.cx, &self.stores.cluster);
+    }
+
+    /// Earlier form of [`Settings::expects_member_lists`].
+    #[deprecated(note = "use `Settings::expects_member_lists`")]
+    pub fn expect_member_lists(&mut self) {
+        self.guard.expect_member_lists(&self.node);
     }
 }

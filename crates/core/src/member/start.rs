@@ -28,13 +28,15 @@ impl Member {
     /// Panics if the applied index is outside the log, which recovery rejects before, or if a limit in `settings.thresholds`
     /// would stop all progress.
     pub fn start(
-        settings: Settings,
+        mut settings: Settings,
         log: RecoveredLog,
         stores: Stores,
         logger: &slog::Logger,
         now_ms: u64,
     ) -> raft::Result<Self> {
         settings.thresholds.check();
+        // The recovered entries are applied without measurements.
+        let stopwatch = std::mem::take(&mut settings.stopwatch);
         let applied = stores.backend.applied();
         let quota = Quota::new(stores.backend.clone(), settings.quota_bytes);
         let handles = store_handles(&stores, &quota);
@@ -64,15 +66,15 @@ impl Member {
             node,
         };
         member.recover();
+        member.cx.settings.stopwatch = stopwatch;
         member.apply_late_settings();
         Ok(member)
     }
 
-    /// Applies the settings that must wait for the start. The recovered entries are applied without jobs or measurements, and the checks of
+    /// Applies the settings that must wait for the start. The recovered entries are applied without jobs, and the checks of
     /// the lineage need the state after them.
     fn apply_late_settings(&mut self) {
         self.applying.set_turn_work(self.cx.settings.turn_work);
-        self.cx.stopwatch = self.cx.settings.stopwatch;
         if self.cx.settings.expects_member_lists {
             self.guard.expect_member_lists(&self.node);
         }

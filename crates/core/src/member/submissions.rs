@@ -107,12 +107,6 @@ impl Member {
         self.proposals.announce_authors(authors);
     }
 
-    /// Accepts lease revocations up to twice [`Thresholds::apply_gap`](crate::Thresholds::apply_gap), so that an overloaded member
-    /// still releases keys. Source: etcd v3.7.1 server/etcdserver/util.go `exceedsRequestLimit`.
-    pub fn enable_priority_requests(&mut self) {
-        self.cx.settings.has_priority_requests = true;
-    }
-
     /// Sets the minimum time between the starts of two batches of linearizable reads, in milliseconds. It is 0 at
     /// first. Each batch sends one ReadIndex request for all its callers.
     ///

@@ -110,7 +110,7 @@ impl Applying {
             .len()
             .min(cx.settings.thresholds.backlog_entries);
         let batch = ApplyBatch::begin(stores, self.applied, &self.backlog[count - 1]);
-        self.timer_ns = (cx.stopwatch.now_ns)();
+        self.timer_ns = (cx.settings.stopwatch.now_ns)();
         Some((batch, count))
     }
 

@@ -15,20 +15,18 @@ const DISK_ROOM_DIVISOR: u64 = 4;
 const TIGHT_LOG_BYTES: u64 = 2 << 20;
 
 pub(crate) struct Context {
-    /// Only the setters of `Member` change them after the start.
+    /// No part changes them.
     pub(crate) settings: Settings,
     /// Status that other threads read.
     pub(crate) status: Arc<MemberStatus>,
     /// Handles with which other threads read the stores.
     pub(crate) current_stores: CurrentStores,
     pub(crate) ids: RequestIds,
-    /// The clock for measurements, from the end of the start on.
-    pub(crate) stopwatch: Stopwatch,
     pub(crate) now_ms: u64,
     started_ms: u64,
     pub(crate) output: Output,
     /// Cause of the first fatal error. The member then does nothing more, and a restart recovers it.
-    pub(crate) failure: Option<FailureKind>,
+    failure: Option<FailureKind>,
 }
 
 /// Clock for measurements. Its values are only reported and never influence the member, so that runs stay reproducible.
@@ -57,7 +55,6 @@ impl Context {
             current_stores: CurrentStores::new(handles),
             ids: RequestIds::new(settings.member_id, settings.start_unix_ms),
             settings,
-            stopwatch: Stopwatch::default(),
             now_ms,
             started_ms: now_ms,
             output: Output::default(),
@@ -100,6 +97,16 @@ impl Context {
     pub(crate) fn fail_member(&mut self, kind: FailureKind, why: String) {
         self.failure.get_or_insert(kind);
         self.output.fatal.get_or_insert(why);
+    }
+
+    /// Stops the member like [`Self::fail_member`], but the cause takes the place of an earlier one.
+    pub(crate) fn replace_failure(&mut self, kind: FailureKind, why: String) {
+        self.failure = None;
+        self.fail_member(kind, why);
+    }
+
+    pub(crate) fn failure(&self) -> Option<FailureKind> {
+        self.failure
     }
 
     pub(crate) fn has_failed(&self) -> bool {

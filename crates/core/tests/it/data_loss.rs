@@ -1,13 +1,13 @@
 //! Tests of members that lost stored data, and of members that only seem to have lost some.
 use prost::Message as _;
-use quorate_core::{Cluster, ClusterMember, LogEvent, Member};
+use quorate_core::{Cluster, ClusterMember, LogEvent, Member, Settings};
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::{ConfChange, ConfChangeType, Entry, EntryType, Message, MessageType};
 use quorate_wal::Wal;
 
-use crate::following::{LEADER, follower, follower_with_entries, from_leader};
-use crate::harness::{Harness, MEMBER, config};
+use crate::following::{LEADER, follower, follower_with, follower_with_entries, from_leader};
+use crate::harness::{Harness, MEMBER, config, new_history};
 use crate::leading::{LeaderHarness, OTHER};
 
 /// Part of the error with which a member stops after a loss of data.
@@ -136,8 +136,8 @@ fn member_that_has_refused_a_learner_names_the_flag_when_it_stops() {
 
 #[test]
 fn member_with_new_history_ignores_members_of_previous_history() {
-    let mut harness = initial_member();
-    harness.member.set_new_history();
+    let mut harness = Harness::started_with(new_history());
+    harness.put("a", "1");
     let members = [listed_member(MEMBER, true), listed_member(OTHER, true)];
     deliver_member_list(&mut harness.member, &members, true);
     let actions = harness.member.take_output();
@@ -153,8 +153,7 @@ fn member_with_new_history_ignores_members_of_previous_history() {
 /// A member with the previous history has the longer log. It would become the leader before its history is known.
 #[test]
 fn restored_member_ignores_leader_until_its_history_is_confirmed() {
-    let (mut member, _wal) = follower();
-    member.set_new_history();
+    let (mut member, _wal) = follower_with(new_history());
     let beat = heartbeat(LEADER, 1, 0);
     member.handle_messages(vec![beat.clone()]);
     assert_eq!(member_leader(&member), 0);
@@ -164,8 +163,7 @@ fn restored_member_ignores_leader_until_its_history_is_confirmed() {
     member.handle_messages(vec![beat.clone()]);
     assert_eq!(member_leader(&member), LEADER);
     // A member that cannot be asked is accepted after some time.
-    let (mut member, _wal) = follower();
-    member.set_new_history();
+    let (mut member, _wal) = follower_with(new_history());
     member.handle_time(5_000);
     member.handle_messages(vec![beat]);
     assert_eq!(member_leader(&member), LEADER);
@@ -401,9 +399,14 @@ fn founding_member() -> (Member, Wal) {
         kind: 0,
         data: bytes::Bytes::new(),
     };
-    let (mut member, wal) = follower_with_entries(config(), vec![first]);
-    member.expect_member_lists();
-    (member, wal)
+    follower_with_entries(with_member_lists(), vec![first])
+}
+
+fn with_member_lists() -> Settings {
+    Settings {
+        expects_member_lists: true,
+        ..config()
+    }
 }
 
 /// Returns true if a member votes for a candidate whose last entry has this term.
@@ -454,8 +457,7 @@ fn first_election_and_joining_member_wait_for_no_list() {
     assert!(request_vote(&mut member, &mut wal, 1));
     member.handle_messages(vec![heartbeat(LEADER, 9, 0)]);
     assert_eq!(member_leader(&member), LEADER);
-    let (mut joining, mut wal) = follower();
-    joining.expect_member_lists();
+    let (mut joining, mut wal) = follower_with(with_member_lists());
     assert!(request_vote(&mut joining, &mut wal, 4));
 }
 
@@ -476,8 +478,7 @@ fn initial_member_follows_leader_without_list_after_five_seconds_of_messages() {
 /// The leader of its former cluster must not depose it between its election and its first applied entry.
 #[test]
 fn sole_initial_member_ignores_former_leader_while_its_log_is_slow() {
-    let mut harness = Harness::new();
-    harness.member.expect_member_lists();
+    let mut harness = Harness::with(with_member_lists());
     // Without a read, this list proves nothing to a member that has begun to publish itself.
     let members = [listed_member(MEMBER, false), listed_member(OTHER, true)];
     for _ in 0..60 {

@@ -73,6 +73,14 @@ pub(crate) fn config() -> Settings {
     }
 }
 
+/// Returns the settings of a member whose cluster was restored.
+pub(crate) fn new_history() -> Settings {
+    Settings {
+        is_new_history: true,
+        ..config()
+    }
+}
+
 pub(crate) fn restore(backend: &Backend) -> Stores {
     let tokens = TokenProvider::Simple {
         ttl_ms: 300_000,
@@ -113,7 +121,11 @@ impl Harness {
 
     /// Creates the only member of a cluster, and runs it until it has published itself.
     pub(crate) fn started() -> Self {
-        let mut harness = Self::new();
+        Self::started_with(config())
+    }
+
+    pub(crate) fn started_with(config: Settings) -> Self {
+        let mut harness = Self::with(config);
         harness.sync();
         harness.run_ms(300);
         harness

@@ -1,14 +1,30 @@
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::cell::Cell;
 
-use quorate_core::{LogEvent, Request, Stopwatch, Submission, SubmitResult};
+use quorate_core::{LogEvent, Request, Settings, Stopwatch, Submission, SubmitResult};
 use quorate_proto::etcdserverpb as pb;
 
-use crate::harness::{Harness, put};
+use crate::harness::{Harness, config, put};
 
-/// Clock that advances by a millisecond each time it is read.
+thread_local! {
+    /// Time by which the clock of this test advances each time it is read, and its last reading, in nanoseconds.
+    static STEP_NS: Cell<u64> = const { Cell::new(0) };
+    static NOW_NS: Cell<u64> = const { Cell::new(0) };
+}
+
 fn fake_clock_ns() -> u64 {
-    static NOW_MS: AtomicU64 = AtomicU64::new(0);
-    NOW_MS.fetch_add(1, Ordering::Relaxed) * 1_000_000
+    NOW_NS.replace(NOW_NS.get() + STEP_NS.get())
+}
+
+/// Returns settings with a clock that stands still until `STEP_NS` is set.
+fn with_stopwatch(slow_apply_ns: u64) -> Settings {
+    let stopwatch = Stopwatch {
+        now_ns: fake_clock_ns,
+        slow_apply_ns,
+    };
+    Settings {
+        stopwatch,
+        ..config()
+    }
 }
 
 fn op(name: &str) -> usize {
@@ -19,11 +35,8 @@ fn op(name: &str) -> usize {
 
 #[test]
 fn metrics_count_applied_requests_by_type_and_effect() {
-    let mut harness = Harness::started();
-    harness.member.set_stopwatch(Stopwatch {
-        now_ns: fake_clock_ns,
-        slow_apply_ns: u64::MAX,
-    });
+    let mut harness = Harness::started_with(with_stopwatch(u64::MAX));
+    STEP_NS.set(1_000_000);
     harness.put("a", "123");
     harness.put("b", "4");
     harness.call(Request::DeleteRange(pb::DeleteRangeRequest {
@@ -61,11 +74,8 @@ fn metrics_count_applied_requests_by_type_and_effect() {
 /// Source: etcd v3.7.1 server/etcdserver/v3_server.go processInternalRaftRequestOnce.
 #[test]
 fn internal_requests_are_timed_by_type() {
-    let mut harness = Harness::new();
-    harness.member.set_stopwatch(Stopwatch {
-        now_ns: fake_clock_ns,
-        slow_apply_ns: u64::MAX,
-    });
+    let mut harness = Harness::with(with_stopwatch(u64::MAX));
+    STEP_NS.set(1_000_000);
     harness.sync();
     harness.run_ms(300);
     harness.call(Request::LeaseGrant(pb::LeaseGrantRequest { id: 7, ttl: 2 }));
@@ -81,11 +91,8 @@ fn internal_requests_are_timed_by_type() {
 
 #[test]
 fn slow_and_failed_requests_are_logged_without_values() {
-    let mut harness = Harness::started();
-    harness.member.set_stopwatch(Stopwatch {
-        now_ns: fake_clock_ns,
-        slow_apply_ns: 1,
-    });
+    let mut harness = Harness::started_with(with_stopwatch(1));
+    STEP_NS.set(1_000_000);
     harness.submit(put("a", "secret", 0));
     harness.sync_pending();
     let notices = harness.member.take_output().notices;
@@ -100,7 +107,7 @@ fn slow_and_failed_requests_are_logged_without_values() {
     );
     assert_eq!(harness.member.status().metrics().slow_applies.get(), 1);
 
-    harness.member.set_stopwatch(Stopwatch::default());
+    STEP_NS.set(0);
     harness.submit(Request::LeaseRevoke(pb::LeaseRevokeRequest { id: 9 }));
     harness.sync_pending();
     let notices = harness.member.take_output().notices;

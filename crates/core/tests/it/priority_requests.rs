@@ -34,11 +34,9 @@ fn is_rejected(has_priority_requests: bool, gap: u64, request: Request) -> bool 
     };
     let (mut member, _wal) = follower_with(Settings {
         thresholds,
+        has_priority_requests,
         ..config()
     });
-    if has_priority_requests {
-        member.enable_priority_requests();
-    }
     let entry = |index| Entry {
         term: Some(1),
         index: Some(index),

@@ -226,10 +226,11 @@ fn alarm_of_an_unknown_member_ends_only_in_a_restored_cluster() {
     for is_restored in [false, true] {
         let mut harness = started(small_quota());
         set_alarm(&mut harness, AlarmAction::Activate, 5);
-        let mut harness = harness.crash(&CrashPolicy::KeepNone, small_quota());
-        if is_restored {
-            harness.member.set_new_history();
-        }
+        let settings = Settings {
+            is_new_history: is_restored,
+            ..small_quota()
+        };
+        let mut harness = harness.crash(&CrashPolicy::KeepNone, settings);
         assert_eq!(settle(&mut harness), (!is_restored, false));
     }
 }

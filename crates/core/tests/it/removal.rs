@@ -1,13 +1,15 @@
 //! Tests of member removal, including that of the leader.
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_core::{Cluster, ClusterMember, Member, MemberChange, Submission, SubmitResult};
+use quorate_core::{
+    Cluster, ClusterMember, Member, MemberChange, Settings, Submission, SubmitResult,
+};
 use quorate_proto::MemberId;
 use quorate_proto::raftpb::{ConfChange, ConfChangeType, Entry, EntryType, Message, MessageType};
 use quorate_wal::Wal;
 
-use crate::following::{LEADER, follower, from_leader};
-use crate::harness::{Harness, MEMBER};
+use crate::following::{LEADER, follower_with, from_leader};
+use crate::harness::{Harness, MEMBER, config, new_history};
 use crate::leading::{LeaderHarness, OTHER};
 
 fn change(id: u64, kind: ConfChangeType, context: Option<Bytes>) -> Entry {
@@ -39,8 +41,8 @@ fn removal(id: u64) -> Entry {
 }
 
 /// Creates one of three members whose log removes the leader. It does not know yet that the removal is committed.
-fn with_uncommitted_leader_removal() -> (Member, Wal) {
-    let (mut member, mut wal) = follower();
+fn with_uncommitted_leader_removal(settings: Settings) -> (Member, Wal) {
+    let (mut member, mut wal) = follower_with(settings);
     let entries = [MEMBER, LEADER, OTHER].map(addition);
     let entries = entries
         .into_iter()
@@ -66,8 +68,7 @@ fn with_uncommitted_leader_removal() -> (Member, Wal) {
 /// A new member lists members as it learned them, including one that was removed meanwhile.
 #[test]
 fn peer_that_lists_removed_member_is_accepted_in_new_history() {
-    let (mut member, mut wal) = with_uncommitted_leader_removal();
-    member.set_new_history();
+    let (mut member, mut wal) = with_uncommitted_leader_removal(new_history());
     member.handle_time(5_000);
     member.handle_messages(vec![Message {
         commit: Some(5),
@@ -98,7 +99,7 @@ fn peer_that_lists_removed_member_is_accepted_in_new_history() {
 /// committed. Then nobody is left to vote for it.
 #[test]
 fn member_removal_is_applied_after_its_commit_index_is_durable() {
-    let (mut member, mut wal) = with_uncommitted_leader_removal();
+    let (mut member, mut wal) = with_uncommitted_leader_removal(config());
     let view = member.status();
     assert_eq!((view.appended(), view.applied()), (5, 3));
     for commit in [4, 5] {

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use quorate_core::{
     APPLY_BOUNDS, Actions, Bounds, Carrier, Cluster, ClusterMember, Comparison, Config, Count,
     DIVERGED, DIVERGED_MESSAGE, Doubling, Error, InTurn, Member, Notice, Outcome, ReceivedState,
-    RecoveredLog, StateReader, StateStream, Submission, Suspicion, Tally, Token, Verdict, View,
-    answer_limit, response_limit, slog,
+    RecoveredLog, StateReader, StateStream, Stopwatch, Submission, Suspicion, Tally, Token,
+    Verdict, View, answer_limit, response_limit, slog,
 };
 use quorate_proto::{ClusterId, MemberId};
 
@@ -25,6 +25,10 @@ fn former_names_drive_a_member_too() {
     assert!(harness.notices.iter().any(is_election));
 
     let member = &mut harness.member;
+    member.set_stopwatch(Stopwatch::default());
+    member.enable_priority_requests();
+    member.set_new_history();
+    member.expect_member_lists();
     member.set_links(BTreeMap::new());
     member.handle_image_refused(1);
     assert!(member.is_alone() && !member.has_handed_over());

@@ -8,7 +8,7 @@
 //!    `engine`).
 //! 3. In the latter case, read the entries from the WAL, without locking or repairing it (`LogReader` in `wal/src/reader.rs`; on the
 //!    reader's thread).
-//! 4. Apply them to standalone stores, and compare digests (`Applier` in `core/src/applier.rs`; on the reader's thread).
+//! 4. Apply them to standalone stores, and compare digests (`Applier` in `core/src/driver/applier.rs`; on the reader's thread).
 //!
 //! The WAL retains segments for an open feed, up to the feed's limit and a quarter of the free space (`core/src/feed/subscriptions.rs`).
 //! Beyond that, or after the member receives a Raft snapshot, the reader gets an error and takes a new image.

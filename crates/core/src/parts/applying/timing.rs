@@ -19,10 +19,10 @@ impl Applying {
         request: &Request,
         result: &Result<ApplyResult, Error>,
     ) {
-        let before_ns = std::mem::replace(&mut self.timer_ns, (cx.stopwatch.now_ns)());
+        let before_ns = std::mem::replace(&mut self.timer_ns, (cx.settings.stopwatch.now_ns)());
         let took_ns = self.timer_ns.saturating_sub(before_ns);
         cx.status.metrics().record_applied(request, result, took_ns);
-        let is_slow = took_ns > cx.stopwatch.slow_apply_ns;
+        let is_slow = took_ns > cx.settings.stopwatch.slow_apply_ns;
         if is_slow {
             cx.status.metrics().slow_applies.add(1);
         }
@@ -35,7 +35,7 @@ impl Applying {
         cx.log(if is_slow {
             LogEvent::SlowApply {
                 took_ns,
-                expected_ns: cx.stopwatch.slow_apply_ns,
+                expected_ns: cx.settings.stopwatch.slow_apply_ns,
                 request,
                 error,
             }

@@ -213,7 +213,7 @@ impl DataLossDetector {
 }
 
 impl DataGuard {
-    /// See [`Member::set_new_history`](crate::Member::set_new_history).
+    /// See [`Settings::is_new_history`](crate::Settings::is_new_history).
     pub(crate) fn set_new_history(&mut self, cx: &Context, cluster: &Cluster) {
         let detector = &mut self.data_loss;
         detector.is_new_history = true;
@@ -224,7 +224,7 @@ impl DataGuard {
         detector.confirmed_members.extend(published);
     }
 
-    /// See [`Member::expect_member_lists`](crate::Member::expect_member_lists).
+    /// See [`Settings::expects_member_lists`](crate::Settings::expects_member_lists).
     pub(crate) fn expect_member_lists(&mut self, node: &RaftNode) {
         // A joining member has no entries. It has seen a list before it started.
         let is_initial = node.last_index() > 0;

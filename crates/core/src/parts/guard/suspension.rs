@@ -124,8 +124,7 @@ impl DataGuard {
         if is_kept && cx.settings.rejoins {
             let why = format!("{}; the cluster has all its data", suspension.cause);
             // This takes the place of a failure that was postponed.
-            cx.failure = None;
-            cx.fail_member(FailureKind::LostFiles, why);
+            cx.replace_failure(FailureKind::LostFiles, why);
         }
     }
 }

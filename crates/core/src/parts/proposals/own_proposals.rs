@@ -15,7 +15,7 @@ use crate::{Request, Stores, internal_raft_request};
 impl Proposals {
     /// Records the start time of a request that this member proposes itself.
     fn start_own_request_timer(&mut self, cx: &Context, id: u64, request: &Request) {
-        let now_ns = (cx.stopwatch.now_ns)();
+        let now_ns = (cx.settings.stopwatch.now_ns)();
         self.own_requests.insert(id, (request.op(), now_ns));
     }
 
@@ -25,7 +25,7 @@ impl Proposals {
     /// accepted is a success, whatever its result.
     pub(crate) fn finish_own_request_timer(&mut self, cx: &Context, id: u64, was_accepted: bool) {
         if let Some((op, started_ns)) = self.own_requests.remove(&id) {
-            let took_ns = (cx.stopwatch.now_ns)().saturating_sub(started_ns);
+            let took_ns = (cx.settings.stopwatch.now_ns)().saturating_sub(started_ns);
             cx.status
                 .metrics()
                 .record_own_request(op, was_accepted, took_ns);

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use quorate_archive::{Duty, Election, LogSpan, Report};
 use quorate_backend::crc32c_append;
 use quorate_insight::status_error::BACKUP_CAUSE;
-use quorate_proto::alarms::Alarm;
 use quorate_proto::MemberId;
+use quorate_proto::alarms::Alarm;
 use tokio::task::JoinSet;
 
 use super::{Phase, Shared};

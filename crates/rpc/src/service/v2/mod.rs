@@ -36,7 +36,7 @@ use quorate_frontend::request_budget::RequestPermit;
 use quorate_frontend::{Call, HttpRoute, Status};
 use quorate_mvcc::{Reader, TxnResult};
 use quorate_proto::alarms::Alarm;
-use quorate_proto::etcdserverpb::{TxnRequest};
+use quorate_proto::etcdserverpb::TxnRequest;
 use quorate_v2::{Error, ErrorCode, Plan, Tree, clean_path, unescape_path};
 use tokio::sync::OwnedSemaphorePermit;
 

@@ -10,14 +10,14 @@ groups:
           severity: critical
         annotations:
           summary: "The continuous backup of {{ $labels.job }} is {{ $value | humanizeDuration }} behind. Run `quoratectl doctor`."
-          manual: docs/reference/continuous-backup.md#storage-outages-and-gaps
+          manual: docs/operate/continuous-backup.md#monitor-the-backup
       - alert: QuorateBackupFailing
         expr: avg_over_time(quorate_backup_failing[10m]) > 0.2
         labels:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} cannot use the backup archive. Run `quoratectl doctor`."
-          manual: docs/operate/continuous-backup.md#check-the-backup
+          manual: docs/operate/continuous-backup.md#monitor-the-backup
       - alert: QuorateBackupGap
         expr: increase(quorate_backup_gaps_total[1h]) > 0
         labels:
@@ -175,7 +175,7 @@ groups:
           severity: warning
         annotations:
           summary: "A prefix in {{ $labels.job }} is using {{ $value | humanizePercentage }} of its {{ $labels.resource }} limit ({{ $labels.rule }}). Run `quoratectl du` to find it."
-          manual: docs/operate/limits.md#monitor-usage
+          manual: docs/operate/limits.md#unblock-a-prefix
       - alert: QuorateLimitsFileRefused
         expr: quorate_limits_file_failing == 1
         for: 5m
@@ -183,7 +183,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} rejected its --limits-file and would fail to restart. Fix the error shown in its log."
-          manual: docs/operate/limits.md#set-per-tenant-quotas
+          manual: docs/reference/limits.md#limits-file
   - name: quorate-security
     rules:
       - alert: QuorateAuditLinesDropped

@@ -1,15 +1,13 @@
 //! Tests of member removal, including that of the leader.
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_core::{
-    Cluster, ClusterMember, Member, MemberChange, Settings, Submission, SubmitResult,
-};
+use quorate_core::{Cluster, ClusterMember, Member, MemberChange, Submission, SubmitResult};
 use quorate_proto::MemberId;
 use quorate_proto::raftpb::{ConfChange, ConfChangeType, Entry, EntryType, Message, MessageType};
 use quorate_wal::Wal;
 
-use crate::following::{LEADER, follower_with, from_leader};
-use crate::harness::{Harness, MEMBER, config, new_history};
+use crate::following::{LEADER, follower, follower_with, from_leader};
+use crate::harness::{Harness, MEMBER, new_history};
 use crate::leading::{LeaderHarness, OTHER};
 
 fn change(id: u64, kind: ConfChangeType, context: Option<Bytes>) -> Entry {
@@ -41,8 +39,7 @@ fn removal(id: u64) -> Entry {
 }
 
 /// Creates one of three members whose log removes the leader. It does not know yet that the removal is committed.
-fn with_uncommitted_leader_removal(settings: Settings) -> (Member, Wal) {
-    let (mut member, mut wal) = follower_with(settings);
+fn with_uncommitted_leader_removal((mut member, mut wal): (Member, Wal)) -> (Member, Wal) {
     let entries = [MEMBER, LEADER, OTHER].map(addition);
     let entries = entries
         .into_iter()
@@ -68,8 +65,9 @@ fn with_uncommitted_leader_removal(settings: Settings) -> (Member, Wal) {
 /// A new member lists members as it learned them, including one that was removed meanwhile.
 #[test]
 fn peer_that_lists_removed_member_is_accepted_in_new_history() {
-    let (mut member, mut wal) = with_uncommitted_leader_removal(new_history());
+    let (mut member, wal) = follower_with(new_history());
     member.handle_time(5_000);
+    let (mut member, mut wal) = with_uncommitted_leader_removal((member, wal));
     member.handle_messages(vec![Message {
         commit: Some(5),
         ..from_leader(MessageType::MsgHeartbeat)
@@ -99,7 +97,7 @@ fn peer_that_lists_removed_member_is_accepted_in_new_history() {
 /// committed. Then nobody is left to vote for it.
 #[test]
 fn member_removal_is_applied_after_its_commit_index_is_durable() {
-    let (mut member, mut wal) = with_uncommitted_leader_removal(config());
+    let (mut member, mut wal) = with_uncommitted_leader_removal(follower());
     let view = member.status();
     assert_eq!((view.appended(), view.applied()), (5, 3));
     for commit in [4, 5] {

@@ -244,8 +244,18 @@ mod tests {
         assert_ne!(scheduling.run_queue_delay, None);
     }
 
+    /// Runs alone in a child process, because `/proc/self/task` can omit a thread while that of another test ends.
     #[test]
     fn scheduling_policy_is_set_and_reset_on_other_threads() {
+        const CHILD: &str = "QUORATE_TEST_CHILD";
+        const NAME: &str = "scheduling::tests::scheduling_policy_is_set_and_reset_on_other_threads";
+        if std::env::var_os(CHILD).is_none() {
+            let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+            child.args(["--exact", NAME]).env(CHILD, "1");
+            let report = String::from_utf8(child.output().unwrap().stdout).unwrap();
+            assert!(report.contains("ok. 1 passed"), "{report}");
+            return;
+        }
         let (ready, is_ready) = std::sync::mpsc::channel();
         let (end, ended) = std::sync::mpsc::channel::<()>();
         let thread = std::thread::Builder::new().spawn(move || {

@@ -170,9 +170,10 @@ fn writes_beyond_the_memory_budget_cause_no_second_snapshot() {
     put_mebibytes(&cluster, leader, 0..40);
     outgrow_database(&cluster, leader, 16);
     fill(&cluster, leader, MISSED);
+    // The transfer must outlast the next writes, also on a busy machine.
     cluster
         .network()
-        .set(leader, behind, LinkRules::slow(400, 0));
+        .set(leader, behind, LinkRules::slow(800, 0));
     cluster.begin_start(behind).unwrap();
     wait_for_line(&cluster, leader, &[SNAPSHOT]);
     put_mebibytes(&cluster, leader, 40..70);

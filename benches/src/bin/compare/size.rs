@@ -6,17 +6,17 @@
 //!
 //! `quoratectl` must lie beside Quorate, and `etcdctl` and `etcdutl` beside the tool. The disk needs room for four times the data. An
 //! operation fails after five minutes, and its server then has no further figures for that data.
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use quorate_benches::requests::{self, Requests};
 use quorate_benches::{Outcome, Results, Server, ServerOptions, Settings, machine, measure};
 use quorate_integration_tests::cluster::DeviceCounts;
-use quorate_integration_tests::requests::{put_op, txn_request};
+use quorate_integration_tests::requests::{put_op, put_request, txn_request};
 use quorate_proto::etcdserverpb::{
-    HashKvRequest, HashKvResponse, MemberAddRequest, MemberAddResponse,
+    HashKvRequest, HashKvResponse, MemberAddRequest, MemberAddResponse, PutResponse,
 };
 
 use crate::aged::TIME;
@@ -35,7 +35,7 @@ struct Data {
 const DATA: [Data; 4] = [
     Data { name: "1 GB of objects", keys: 80_000, value_bytes: 10_000, puts_per_txn: 3 },
     Data { name: "10 GB of objects", keys: 800_000, value_bytes: 10_000, puts_per_txn: 3 },
-    Data { name: "2 million keys", keys: 2_000_000, value_bytes: 32, puts_per_txn: 100 },
+    Data { name: "two million keys", keys: 2_000_000, value_bytes: 32, puts_per_txn: 100 },
     Data { name: "20 million keys", keys: 20_000_000, value_bytes: 32, puts_per_txn: 100 },
 ];
 /// With its number, a key has 45 bytes.
@@ -45,6 +45,8 @@ const STRIDE: u64 = 1_000_003;
 const WRITING_CLIENTS: u64 = 32;
 /// Number of rows that the small compaction removes.
 const FEW_ROWS: u64 = 100;
+/// Time between two puts while a new member starts.
+const PUT_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) fn main() -> Outcome<()> {
     let settings = Settings::parse(&["--server", "--data"])?;
@@ -162,7 +164,7 @@ impl Run<'_> {
                 is_learner: true,
             };
             client.call("Cluster/MemberAdd", request, drop::<MemberAddResponse>)?;
-            joining.start_again()?;
+            start_during_writes(&joining, client)?;
             Ok((server.cpu_us()? - before_us + joining.cpu_us()?) / 1e6)
         })
     }
@@ -216,4 +218,17 @@ impl Run<'_> {
         self.results.add(self.data.name, case, self.name, &figures);
         Ok(())
     }
+}
+
+/// Starts a new member while a client writes. A new member of etcd can wait for a write after its snapshot before it serves.
+fn start_during_writes(joining: &Server, client: &Client<'_>) -> Outcome<()> {
+    thread::scope(|threads| {
+        let start = threads.spawn(|| joining.start_again().map_err(|error| error.to_string()));
+        while !start.is_finished() {
+            client.call("KV/Put", put_request(PREFIX, ""), drop::<PutResponse>)?;
+            thread::sleep(PUT_INTERVAL);
+        }
+        start.join().map_err(|_| "the start has panicked")??;
+        Ok(())
+    })
 }

@@ -3,7 +3,7 @@ use std::fmt::Write as _;
 
 use quorate_benches::{Outcome, RATE, Results, Series};
 
-use super::{PARTS, PAUSE};
+use super::{PACKAGED, PARTS, PAUSE, Recorded};
 use crate::{aged, cluster, kubernetes};
 
 const BEGIN: &str = "<!-- generated: ";
@@ -27,14 +27,16 @@ const HEADLINE_COLUMNS: [(&str, &str); 4] = [
 const THREAD_CASES: usize = 4;
 
 /// Returns a page with all its blocks written anew.
-pub(super) fn fill(mut page: &str, setup: &str, results: &Results) -> Outcome<String> {
+pub(super) fn fill(mut page: &str, recorded: &Recorded) -> Outcome<String> {
+    let results = &recorded.plain;
     let mut filled = String::new();
     while let Some((before, rest)) = page.split_once(BEGIN) {
         let (name, rest) = rest.split_once(" -->\n").ok_or("a block has no name")?;
         (_, page) = rest.split_once(END).ok_or("a block has no end")?;
         let block = match name.split_once(' ').unwrap_or((name, "")) {
-            ("setup", "") => Some(setup.to_owned()),
-            ("headlines", "") => Some(headlines(results)),
+            ("setup", "") => Some(recorded.setup.clone()),
+            ("headlines", "") => Some(headlines("Three members with TLS", results)),
+            ("headlines", PACKAGED) => Some(headlines("The packages' build", &recorded.packaged)),
             ("worse", "") => Some(worse(results)),
             ("threads", "") => threads(results),
             ("commands", parts) => commands(parts),
@@ -48,9 +50,9 @@ pub(super) fn fill(mut page: &str, setup: &str, results: &Results) -> Outcome<St
 }
 
 /// Returns the ratios of the medians, each with the lowest and the highest ratio of a round.
-fn headlines(results: &Results) -> String {
+fn headlines(title: &str, results: &Results) -> String {
     let titles = HEADLINE_COLUMNS.map(|(title, _)| title).join(" | ");
-    let mut text = format!("| Three members with TLS | {titles} |\n|---|---|---|---|---|\n");
+    let mut text = format!("| {title} | {titles} |\n|---|---|---|---|---|\n");
     for (table, case) in HEADLINES {
         let cells = HEADLINE_COLUMNS.map(|(_, figure)| {
             let is_it =
@@ -151,17 +153,20 @@ mod tests {
                 &[("CPU", theirs), ("Disk", ours)],
             );
         }
+        let recorded = Recorded {
+            plain: results,
+            ..Recorded::default()
+        };
         let page = "a\n<!-- generated: headlines -->\nold\n<!-- end -->\nb\n<!-- generated: worse -->\n<!-- end -->\nc\n";
-        let filled = fill(page, "", &results).unwrap();
+        let filled = fill(page, &recorded).unwrap();
         assert!(filled.starts_with("a\n") && filled.ends_with("c\n") && !filled.contains("old"));
         assert!(filled.contains("| 0.50x (0.25–0.75) |"), "{filled}");
         assert!(filled.contains("small | Disk: 4 / 2 |"));
-        assert_eq!(fill(&filled, "", &results).unwrap(), filled);
+        assert_eq!(fill(&filled, &recorded).unwrap(), filled);
         assert!(
             fill(
                 "<!-- generated: table Missing -->\n<!-- end -->\n",
-                "",
-                &results
+                &recorded
             )
             .is_err()
         );

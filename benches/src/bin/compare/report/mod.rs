@@ -1,12 +1,12 @@
 //! Runs the benchmarks of `benches/README.md`, and writes their tables and pictures into that page and the README.
 //!
 //! ```text
-//! compare report --quorate PATH --etcd PATH --tool PATH [--only PART|pages]
+//! compare report --quorate PATH --etcd PATH --tool PATH --packaged PATH [--only PART|pages]
 //! ```
 //!
 //! The figures of each round go into `benches/results`, from which the pages are written. With `--only`, the other parts keep
 //! their figures, and `--only pages` measures nothing. `quoratectl` must lie beside Quorate, and
-//! `etcdctl` and `etcdutl` beside the tool.
+//! `etcdctl` and `etcdutl` beside the tool. `--packaged` is the server that `cargo xtask pgo` builds, for the part of that name.
 mod blocks;
 mod picture;
 mod setup;
@@ -17,6 +17,7 @@ use std::process::Command;
 use std::time::Instant;
 
 use quorate_benches::{Outcome, Results, Settings};
+use quorate_integration_tests::Binary;
 use quorate_integration_tests::cluster::{Cgroup, DiskKind};
 
 /// Runs whose figures share a file.
@@ -26,7 +27,17 @@ struct Part {
     runs: &'static [&'static str],
 }
 
-const PARTS: [Part; 8] = [
+/// The contents of `benches/results`.
+#[derive(Default)]
+struct Recorded {
+    setup: String,
+    /// Figures of the plain release build.
+    plain: Results,
+    /// Figures of the server of the packages.
+    packaged: Results,
+}
+
+const PARTS: [Part; 10] = [
     Part {
         name: "cluster",
         runs: &["cluster --only Load --scale 0.3"],
@@ -58,7 +69,15 @@ const PARTS: [Part; 8] = [
         name: "backups",
         runs: &["backups --scale 0.1"],
     },
-    // This part is the last one, because its large cluster disturbs the next case even after the pause.
+    Part {
+        name: PACKAGED,
+        runs: &[
+            "cluster --only clients --scale 0.3",
+            "kubernetes --only small --seconds 60",
+            "kubernetes --only threads --seconds 60",
+        ],
+    },
+    // These two parts are the last ones, because their large data disturbs a small case even after the pause.
     Part {
         name: "kubernetes",
         runs: &[
@@ -68,7 +87,19 @@ const PARTS: [Part; 8] = [
             "kubernetes --only large --seconds 30 --scale 0.025 --rate 0.25 --rounds 1",
         ],
     },
+    Part {
+        name: "size",
+        runs: &[
+            "size --only two",
+            "size --only 20 --server quorate",
+            "size --only GB",
+        ],
+    },
 ];
+
+/// The part that measures the headlines again with the server of the packages, and the flag with the path of that server.
+const PACKAGED: &str = "packaged";
+const PACKAGED_FLAG: &str = "--packaged";
 
 /// Parts that limit a volume or memory.
 const LIMITED_PARTS: [&str; 2] = ["limits", "endurance"];
@@ -81,7 +112,7 @@ const SETUP: &str = "benches/results/setup.txt";
 const PICTURE: &str = "benches/pictures/workloads.svg";
 
 pub(crate) fn main() -> Outcome<()> {
-    let settings = Settings::parse(&FIXED_FLAGS)?;
+    let settings = Settings::parse(&[&FIXED_FLAGS[..], &[PACKAGED_FLAG]].concat())?;
     let begun = Instant::now();
     check(&settings)?;
     let tool = std::path::absolute(settings.tool()?)?;
@@ -94,7 +125,11 @@ pub(crate) fn main() -> Outcome<()> {
             command.current_dir(root()).args(run.split(' '));
             command.args(PAUSE.split(' '));
             for (name, binary) in &settings.servers {
-                command.arg(format!("--{name}")).arg(binary.path());
+                let path = match (part.name, *name) {
+                    (PACKAGED, "quorate") => std::path::absolute(settings.path(PACKAGED_FLAG)?)?,
+                    _ => binary.path().to_owned(),
+                };
+                command.arg(format!("--{name}")).arg(path);
             }
             let status = command
                 .arg("--tool")
@@ -134,6 +169,9 @@ fn check(settings: &Settings) -> Outcome<()> {
     {
         return Err(format!("--only needs pages, or one of {}", names.join(", ")).into());
     }
+    if settings.wants(PACKAGED) {
+        Binary::at(settings.path(PACKAGED_FLAG)?)?;
+    }
     if let Some(part) = LIMITED_PARTS.iter().find(|part| settings.wants(part)) {
         let no_memory_limit = Cgroup::create("memory")
             .is_err()
@@ -161,14 +199,20 @@ fn read(path: &Path) -> Outcome<String> {
 
 /// Returns the pages and the picture as the recorded figures make them.
 fn render() -> Outcome<Vec<(PathBuf, String)>> {
-    let mut results = Results::default();
+    let mut recorded = Recorded {
+        setup: read(&root().join(SETUP))?,
+        ..Recorded::default()
+    };
     for part in &PARTS {
+        let results = match part.name {
+            PACKAGED => &mut recorded.packaged,
+            _ => &mut recorded.plain,
+        };
         results.read(&read(&part.path())?)?;
     }
-    let setup = read(&root().join(SETUP))?;
-    let mut files = vec![(root().join(PICTURE), picture::svg(&results))];
+    let mut files = vec![(root().join(PICTURE), picture::svg(&recorded.plain))];
     for path in PAGES.map(|page| root().join(page)) {
-        let page = blocks::fill(&read(&path)?, &setup, &results)?;
+        let page = blocks::fill(&read(&path)?, &recorded)?;
         files.push((path, page));
     }
     Ok(files)

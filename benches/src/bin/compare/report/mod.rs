@@ -37,6 +37,10 @@ struct Recorded {
     packaged: Results,
 }
 
+/// Runs that are measured with both builds.
+const SMALL_KUBERNETES: &str = "kubernetes --only small --seconds 60";
+const MANY_THREADS: &str = "kubernetes --only threads --seconds 60";
+
 const PARTS: [Part; 10] = [
     Part {
         name: "cluster",
@@ -73,8 +77,8 @@ const PARTS: [Part; 10] = [
         name: PACKAGED,
         runs: &[
             "cluster --only clients --scale 0.3",
-            "kubernetes --only small --seconds 60",
-            "kubernetes --only threads --seconds 60",
+            SMALL_KUBERNETES,
+            MANY_THREADS,
         ],
     },
     // These two parts are the last ones, because their large data disturbs a small case even after the pause.
@@ -82,8 +86,8 @@ const PARTS: [Part; 10] = [
         name: "kubernetes",
         runs: &[
             "kubernetes --only idle --seconds 60 --rounds 1",
-            "kubernetes --only small --seconds 60",
-            "kubernetes --only threads --seconds 60",
+            SMALL_KUBERNETES,
+            MANY_THREADS,
             "kubernetes --only large --seconds 30 --scale 0.025 --rate 0.25 --rounds 1",
         ],
     },
@@ -116,6 +120,7 @@ pub(crate) fn main() -> Outcome<()> {
     let begun = Instant::now();
     check(&settings)?;
     let tool = std::path::absolute(settings.tool()?)?;
+    let packaged = packaged_server(&settings)?;
     let setup = setup::describe(&settings)?;
     for part in PARTS.iter().filter(|part| settings.wants(part.name)) {
         let record = tempfile::NamedTempFile::new()?;
@@ -125,11 +130,11 @@ pub(crate) fn main() -> Outcome<()> {
             command.current_dir(root()).args(run.split(' '));
             command.args(PAUSE.split(' '));
             for (name, binary) in &settings.servers {
-                let path = match (part.name, *name) {
-                    (PACKAGED, "quorate") => std::path::absolute(settings.path(PACKAGED_FLAG)?)?,
-                    _ => binary.path().to_owned(),
+                let binary = match &packaged {
+                    Some(packaged) if part.name == PACKAGED && *name == "quorate" => packaged,
+                    _ => binary,
                 };
-                command.arg(format!("--{name}")).arg(path);
+                command.arg(format!("--{name}")).arg(binary.path());
             }
             let status = command
                 .arg("--tool")
@@ -169,9 +174,6 @@ fn check(settings: &Settings) -> Outcome<()> {
     {
         return Err(format!("--only needs pages, or one of {}", names.join(", ")).into());
     }
-    if settings.wants(PACKAGED) {
-        Binary::at(settings.path(PACKAGED_FLAG)?)?;
-    }
     if let Some(part) = LIMITED_PARTS.iter().find(|part| settings.wants(part)) {
         let no_memory_limit = Cgroup::create("memory")
             .is_err()
@@ -181,6 +183,15 @@ fn check(settings: &Settings) -> Outcome<()> {
         }
     }
     Ok(())
+}
+
+/// Returns the server of the packages, if its part is to be measured.
+fn packaged_server(settings: &Settings) -> Outcome<Option<Binary>> {
+    if !settings.wants(PACKAGED) {
+        return Ok(None);
+    }
+    let path = std::path::absolute(settings.path(PACKAGED_FLAG)?)?;
+    Ok(Some(Binary::at(&path)?))
 }
 
 impl Part {

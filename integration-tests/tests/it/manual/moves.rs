@@ -74,11 +74,23 @@ fn assert_listed(site: &Site, list: &Block, urls: &[(String, String)]) {
     }
 }
 
-/// Gives `m3` another peer URL, and restarts it with its outdated list.
+/// Gives `m3` another peer URL in the cluster.
 fn update_third_member(site: &mut Site, url: &str) {
     site.set("NEW_URL", url);
     let update = "quoratectl member update $(quoratectl member list | grep ' m3,' | cut -d, -f1) --peer-urls $NEW_URL";
     site.wait_for("updated", &update.into());
+}
+
+/// Waits until `m3` has applied its update. Another member may have responded before that.
+fn wait_until_third_member_lists(site: &mut Site, url: &str) {
+    let client_url = site.urls()[2].0.clone();
+    site.set("CLIENT_URL", &client_url);
+    let list = "ETCDCTL_ENDPOINTS=$CLIENT_URL quoratectl member list";
+    site.wait_for(&format!(" m3, {url},"), &list.into());
+}
+
+/// Restarts `m3` at the URL of its update, with its outdated list.
+fn restart_third_member(site: &mut Site) {
     let start = "quorate $FLAGS --update-peer-urls --listen-peer-urls $NEW_URL --initial-advertise-peer-urls $NEW_URL";
     site.serve(3, &start.into());
 }
@@ -161,6 +173,8 @@ fn flag_that_stays_set_does_not_undo_a_later_update() {
 
     urls[2].1 = free_url();
     update_third_member(&mut site, &urls[2].1);
+    wait_until_third_member_lists(&mut site, &urls[2].1);
+    restart_third_member(&mut site);
     site.serve(1, &start);
     site.serve(2, &start);
     site.wait_for("OK", &"quoratectl put $KEY second".into());
@@ -168,6 +182,31 @@ fn flag_that_stays_set_does_not_undo_a_later_update() {
     for member in 1..=3 {
         assert!(!site.log(member).contains("dialing the other members"));
     }
+    assert_listed(&site, &list, &urls);
+}
+
+#[test]
+fn member_that_has_missed_its_own_update_catches_up_at_its_new_url() {
+    let _turn = share_machine();
+    let [_, start, list] = blocks(PAGE);
+    let mut site = Site::start(3);
+    site.expect_value("first");
+    site.stop_all();
+    let mut urls = urls_in("http", "127.0.2");
+    site.set_urls(urls.clone());
+    site.serve_all(&start);
+    wait_until_recorded(&site, &[1, 2, 3]);
+
+    site.stop(3);
+    urls[2].1 = free_url();
+    update_third_member(&mut site, &urls[2].1);
+    restart_third_member(&mut site);
+    site.serve(1, &start);
+    site.serve(2, &start);
+    wait_for("dialing the other members", || site.log(3));
+    wait_until_recorded(&site, &[3]);
+    site.wait_for("OK", &"quoratectl put $KEY second".into());
+    site.expect_value("second");
     assert_listed(&site, &list, &urls);
 }
 
@@ -185,6 +224,7 @@ fn member_that_comes_late_does_not_undo_an_update() {
     wait_until_recorded(&site, &[2, 3]);
     urls[2].1 = free_url();
     update_third_member(&mut site, &urls[2].1);
+    restart_third_member(&mut site);
 
     site.serve(
         1,

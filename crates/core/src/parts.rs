@@ -22,8 +22,9 @@
 //!
 //! The member also has the replicated [`Stores`](crate::Stores), which it lends to the parts, and the feeds (`feed/subscriptions.rs`).
 //!
-//! A value that other threads need too stands only in the [`MemberStatus`](crate::MemberStatus), where any part can read it. For example,
-//! `elections` sets the leader's commit index there, `storage` whether a compaction runs, and the driver whether the member is a shadow.
+//! Other threads read the [`MemberStatus`](crate::MemberStatus). Most of its values, such as the applied index and the leader, are copies
+//! that their owner publishes. A few stand only there, where any part can read them. For example, `elections` sets the leader's commit
+//! index, `storage` whether a compaction runs, and the driver whether the member is a shadow.
 //!
 //! [`Context`]: context::Context
 //! [`NextStep`]: next_step::NextStep

@@ -30,11 +30,12 @@ const PROTOGEN: &str = "xtask/protogen/Cargo.toml";
 /// Cargo's profile with some optimization.
 pub(crate) const PROFILE: &str = "ci";
 
+/// Variable that gives `cargo test` the settings of a profile. Cargo refuses it in another workspace, which lacks that profile.
+pub(crate) const TEST_PROFILE_VARIABLE: &str = "CARGO_PROFILE_TEST_INHERITS";
+
 /// Variables with which a plain `cargo test` has the settings of [`PROFILE`] and the whole loops. `.ci/run` sets them.
-const TEST_VARIABLES: [(&str, &str); 2] = [
-    ("CARGO_PROFILE_TEST_INHERITS", PROFILE),
-    (test_size::VARIABLE, "1"),
-];
+const TEST_VARIABLES: [(&str, &str); 2] =
+    [(TEST_PROFILE_VARIABLE, PROFILE), (test_size::VARIABLE, "1")];
 
 /// Highest nice value.
 const NICE_MAX: i32 = 19;
@@ -411,7 +412,9 @@ fn protogen() -> Outcome {
         "--target-dir",
     ];
     let dir = target_dir()?.join("protogen");
-    run_command(cargo().args(args).arg(dir).args(["--", "check"]))
+    let mut command = cargo();
+    command.env_remove(TEST_PROFILE_VARIABLE);
+    run_command(command.args(args).arg(dir).args(["--", "check"]))
 }
 
 /// Packages all crates together, as for publishing. Each must have the licence.

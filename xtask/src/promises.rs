@@ -1,6 +1,7 @@
 //! Checks with `cargo-semver-checks` that programs written against the promised items of earlier releases still compile.
 
 use crate::Outcome;
+use crate::ci::TEST_PROFILE_VARIABLE;
 use crate::optional::require_cargo_command;
 use crate::upgrade::LAST_RELEASE;
 use crate::workspace::{cargo, run_command, target_dir};
@@ -57,6 +58,8 @@ fn compare(crates: &[&str], baseline: &str) -> Outcome {
     let mut command = cargo();
     // The tool would otherwise build all dependencies again for each crate.
     command.env("CARGO_BUILD_BUILD_DIR", target_dir()?.join("promises"));
+    // The tool builds each crate from a workspace of its own.
+    command.env_remove(TEST_PROFILE_VARIABLE);
     // Whatever the numbers of the versions say, only additions are allowed.
     command.args([
         "semver-checks",

@@ -7,15 +7,16 @@ use std::process::Command;
 use crate::workspace::{cargo, root, run_command, target_dir};
 use crate::{Outcome, build_server, ci};
 
-/// Commit of the last release, 0.1.5.
-pub(crate) const LAST_RELEASE: &str = "759a0c3a";
+/// Commit of the last release, 0.1.6.
+pub(crate) const LAST_RELEASE: &str = "ec47bd0c";
 /// Commits of the releases from 0.1.0 on, each with the tests that do not apply to it.
-const RELEASES: [(&str, &[&str]); 6] = [
+const RELEASES: [(&str, &[&str]); 7] = [
     ("a8118e6a", &["archive::"]),
     ("01413906", &["upgrade_ends_a_false_alarm_for_good"]),
     ("4b9d03c5", &["upgrade_ends_a_false_alarm_for_good"]),
     ("2ef10c65", &["upgrade_ends_a_false_alarm_for_good"]),
     ("effa9176", &["upgrade_ends_a_false_alarm_for_good"]),
+    ("759a0c3a", &["upgrade_ends_a_false_alarm_for_good"]),
     (LAST_RELEASE, &["upgrade_ends_a_false_alarm_for_good"]),
 ];
 /// Filter for the tests that need a release.

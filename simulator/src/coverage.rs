@@ -41,7 +41,7 @@ pub const NAMES: &[&str] = &[
     // Messages.
     "message lost", "message lost to a cut link", "message came twice", "message overtook another", "message damaged and refused", "image damaged and refused",
     "message for another member dropped", "link cut one way", "member cut off", "leader cut off",
-    "cluster cut in two", "two reach each other only through a third",
+    "cluster cut in two", "two reach each other only through a third", "member could not be dialed",
     // Disks.
     "sync failed", "write failed", "read failed", "read was damaged", "write was lost", "write went astray",
     "write was done with a wrong bit", "reads came short", "operation of a start failed", "damaged while it was down",

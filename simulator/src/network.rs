@@ -29,6 +29,8 @@ pub(crate) struct Network {
     corruption: u64,
     /// Directed links that deliver nothing, and the time until which they are cut.
     cuts: BTreeMap<(u64, u64), u64>,
+    /// Machine whose peer port cannot be dialed. Messages pass in both directions, on the connections that it opens.
+    firewalled: Option<u64>,
     /// Arrival time of the last message of each link.
     last_ms: BTreeMap<(u64, u64), u64>,
 }
@@ -43,6 +45,7 @@ impl Network {
             delay_ms: faults.rate(FaultKind::Delay),
             corruption: faults.rate(FaultKind::Corruption),
             cuts: BTreeMap::new(),
+            firewalled: None,
             last_ms: BTreeMap::new(),
         }
     }
@@ -53,7 +56,7 @@ impl Network {
         self.usual_ms = 1;
     }
 
-    /// Ends all network faults.
+    /// Ends all network faults but a firewall, behind which a member must be able to serve.
     pub(crate) fn heal(&mut self) {
         self.loss = 0;
         self.duplication = 0;
@@ -77,6 +80,21 @@ impl Network {
         self.cuts
             .get(&(from, to))
             .is_some_and(|until| now_ms < *until)
+    }
+
+    /// Puts a machine behind a firewall that blocks its peer port, or with `None` opens that port.
+    pub(crate) fn set_firewalled(&mut self, machine: Option<u64>) {
+        self.firewalled = machine;
+    }
+
+    pub(crate) fn firewalled(&self) -> Option<u64> {
+        self.firewalled
+    }
+
+    /// Returns true if `from` can open a connection to `to`, and get a response on it.
+    pub(crate) fn can_dial(&self, from: u64, to: u64, now_ms: u64) -> bool {
+        let is_cut = self.is_cut(from, to, now_ms) || self.is_cut(to, from, now_ms);
+        !is_cut && self.firewalled != Some(to)
     }
 
     fn draw_delay_ms(&mut self) -> u64 {

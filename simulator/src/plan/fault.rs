@@ -154,6 +154,8 @@ kinds! {
     Replacement "replacement" EveryMs [];
     /// A disk can no longer replace an open file, like an SMB share.
     Share "share" EveryMs [];
+    /// A member can dial the others, but cannot be dialed. That outlasts the other faults.
+    Firewall "firewall" EveryMs [];
 }
 
 impl FaultKind {

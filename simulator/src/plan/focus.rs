@@ -42,11 +42,13 @@ pub enum Focus {
     Replacements,
     /// Lost directories, copies and moves, in the world of the operator's mistakes.
     Sequences,
+    /// Elections, restarts and transfers while a member cannot be dialed.
+    Firewall,
 }
 
 impl Focus {
     /// All kinds, in the order of their seeds.
-    const ALL: [Self; 15] = [
+    const ALL: [Self; 16] = [
         Self::TornLog,
         Self::Snapshots,
         Self::Checkpoints,
@@ -62,6 +64,7 @@ impl Focus {
         Self::Repairs,
         Self::Replacements,
         Self::Sequences,
+        Self::Firewall,
     ];
 
     /// Returns the focus of a seed, if it has one.
@@ -97,6 +100,7 @@ impl Focus {
             Self::Digests => &[(K::Diverge, 1_000), (K::Transfer, 2_000)],
             Self::Repairs => &[(K::Diverge, 300), (K::LateCommit, 2)],
             Self::Replacements => &[(K::Replacement, 700), (K::NameFailure, 700), (K::Share, 1_500), (K::Cut, 1_000), (K::Torn, 1_500)],
+            Self::Firewall => &[(K::Transfer, 700), (K::Kill, 2_000), (K::Stop, 3_000), (K::Pause, 1_500), (K::Slow, 1_500), (K::Bridge, 3_000)],
             Self::Permissions | Self::DamagedForks | Self::Sequences => &[],
         }
     }
@@ -142,6 +146,12 @@ impl Plan {
             Focus::Changes => self.clients = 6,
             Focus::Pauses => (self.length_ms, self.think_ms) = (12_000, 60),
             Focus::Repairs => (self.members, self.has_repairs) = (random.choose(&[3, 5, 5]), true),
+            Focus::Firewall => {
+                (limits.snapshot_count, limits.catchup_entries) = (10_000, 5_000);
+                self.members = random.choose(&[2, 3, 3, 5]);
+                self.has_handshakes = true;
+                self.faults = std::mem::take(&mut self.faults).with(K::Firewall, 500);
+            }
             Focus::Permissions | Focus::DamagedForks | Focus::Digests | Focus::Sequences => {}
         }
     }
@@ -153,7 +163,7 @@ mod tests {
 
     #[test]
     fn consecutive_numbers_give_each_focus() {
-        let foci = Vec::from_iter((90..105).map(|number| Focus::of_seed(Focus::seed(number))));
+        let foci = Vec::from_iter((96..112).map(|number| Focus::of_seed(Focus::seed(number))));
         assert_eq!(foci, Focus::ALL.map(Some));
         assert_eq!(Focus::of_seed(FOCUSED_SEEDS_FROM - 1), None);
     }

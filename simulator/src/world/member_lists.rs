@@ -27,9 +27,8 @@ impl World {
         let running = self.machines.get(&number).and_then(|m| m.running.as_ref());
         let dialed: Vec<_> = running.iter().flat_map(|r| r.dialed_peers()).collect();
         for (id, to) in dialed {
-            let is_cut = |a, b| self.network.is_cut(a, b, self.now_ms);
             let is_there = self.machines.get(&to).is_some_and(|m| m.member_id == id);
-            if is_there && !is_cut(number, to) && !is_cut(to, number) {
+            if is_there && self.network.can_dial(to, number, self.now_ms) {
                 self.request_member_list(to, number);
             }
         }

@@ -30,6 +30,7 @@ mod event_queue;
 mod events;
 mod feeds;
 mod final_phases;
+mod firewalls;
 mod first_start;
 mod introductions;
 mod leadership;

@@ -149,6 +149,7 @@ impl World {
             FaultKind::Cut | FaultKind::OneWay | FaultKind::Bridge => {
                 self.cut_links(kind, victim, &machines, random);
             }
+            FaultKind::Firewall => self.raise_firewall(victim),
             FaultKind::Drift | FaultKind::Jump => self.disturb_clock(kind, victim, random),
             FaultKind::Pause => self.pause(victim, random),
             FaultKind::Standstill => self.stop_clock(victim, random),

@@ -130,6 +130,7 @@ impl World {
             false => self.network.draw_delivery(from, number, self.now_ms),
         };
         if is_snapshot {
+            self.open_firewall_for_snapshot(number);
             self.hit("snapshot sent");
             if is_rows {
                 self.hit("state sent");
@@ -301,8 +302,7 @@ impl World {
         for other in self.machines.values() {
             let is_up = other.number != number
                 && other.running.is_some()
-                && !self.network.is_cut(number, other.number, now_ms)
-                && !self.network.is_cut(other.number, number, now_ms);
+                && self.network.can_dial(number, other.number, now_ms);
             if is_up {
                 up.push(other.member_id);
             }
@@ -331,8 +331,7 @@ impl World {
             let view = other.and_then(|m| m.member()).map(|m| m.status());
             view.is_some_and(|view| view.is_removed(machine.member_id))
                 && !other.is_some_and(|m| m.is_paused(self.now_ms))
-                && !self.network.is_cut(number, to, self.now_ms)
-                && !self.network.is_cut(to, number, self.now_ms)
+                && self.network.can_dial(number, to, self.now_ms)
         })
     }
 
@@ -397,8 +396,7 @@ impl World {
                     self.machines
                         .get(to)
                         .is_some_and(|m| m.running.is_some() && !m.is_paused(now_ms))
-                        && !self.network.is_cut(number, *to, now_ms)
-                        && !self.network.is_cut(*to, number, now_ms)
+                        && self.network.can_dial(number, *to, now_ms)
                 });
                 let version = answers.and_then(|to| self.machine(to)).map(|m| &m.version);
                 let version = version.map(|version| match version.as_str() {

@@ -306,9 +306,8 @@ impl World {
 
     /// Returns true if requests from machine `number` get through to machine `to` now, and its responses too.
     pub(super) fn responds(&self, number: u64, to: u64) -> bool {
-        let is_cut = |a, b| self.network.is_cut(a, b, self.now_ms);
         let is_awake = self.machine(to).is_some_and(|m| !m.is_paused(self.now_ms));
-        is_awake && !is_cut(number, to) && !is_cut(to, number)
+        is_awake && self.network.can_dial(number, to, self.now_ms)
     }
 
     fn answer(

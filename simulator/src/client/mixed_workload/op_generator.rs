@@ -111,7 +111,7 @@ impl Swarm {
             Focus::Checkpoints => vec![(Put, 2), (Lease, 20)],
             Focus::Permissions => vec![(Put, 20), (Lease, 6), (Auth, 10)],
             Focus::Tombstones => vec![(Put, 10), (Delete, 6), (Compact, 2), (Watch, 6), (Read, 2)],
-            Focus::Removals | Focus::StaleLeader => vec![(Put, 10), (Read, 5)],
+            Focus::Removals | Focus::StaleLeader | Focus::Firewall => vec![(Put, 10), (Read, 5)],
             Focus::Changes => vec![(Put, 1), (Members, 5)],
             Focus::TornLog
             | Focus::Segments

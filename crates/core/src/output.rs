@@ -447,6 +447,11 @@ pub enum LogEvent {
         /// Its revision.
         revision: i64,
     },
+    /// This leader sends nothing to a running member, because the two have not exchanged their lineage summaries.
+    MessagesWithheld {
+        /// Id of the member.
+        id: u64,
+    },
     /// A peer URL in a requested member change belongs, or may belong, to another member.
     PeerUrlTaken {
         /// The URL.

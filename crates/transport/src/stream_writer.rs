@@ -48,6 +48,8 @@ struct State {
     /// Number of the last attached stream. Older streams are ignored.
     generation: u64,
     attached: bool,
+    /// True if the last attached stream has checksums.
+    checksummed: bool,
     /// True if the stream ends as soon as the queue is empty.
     closing: bool,
     queue: VecDeque<Message>,
@@ -88,6 +90,7 @@ impl StreamWriter {
             state: Mutex::new(State {
                 generation: 0,
                 attached: false,
+                checksummed: false,
                 closing: false,
                 queue: VecDeque::new(),
                 queued_bytes: 0,
@@ -181,6 +184,12 @@ impl StreamWriter {
         self.state.lock().attached
     }
 
+    /// Returns true if a stream without checksums is attached.
+    pub(crate) fn is_attached_without_checksums(&self) -> bool {
+        let state = self.state.lock();
+        state.attached && !state.checksummed
+    }
+
     /// Creates the response body for a stream that the peer opened, and marks the peer as active. The previous stream
     /// ends, and its queued messages are dropped and reported to raft as lost.
     ///
@@ -194,6 +203,7 @@ impl StreamWriter {
         let mut state = self.state.lock();
         state.generation += 1;
         state.attached = true;
+        state.checksummed = checksummed;
         state.direct_writer = None;
         let generation = state.generation;
         let lost = state.clear();

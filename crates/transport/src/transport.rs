@@ -14,6 +14,7 @@ use quorate_threads::{PoolOptions, STACK_BYTES, ThreadPool};
 use quorate_tls::ClientTls;
 use tokio::runtime::Handle;
 
+use crate::codec::StreamKind;
 use crate::headers::Identity;
 use crate::inbound;
 use crate::metrics::PeerStatus;
@@ -300,6 +301,17 @@ impl Transport {
             .read()
             .get(&id)
             .is_some_and(|peer| peer.is_one_way())
+    }
+
+    /// Returns the peers that read a stream which they have requested as etcd does, without checksums.
+    #[must_use]
+    pub fn etcd_readers(&self) -> Vec<MemberId> {
+        let peers = self.shared.peers.read();
+        let readers = peers.iter().filter(|(_, peer)| {
+            peer.stream_writer(StreamKind::Message)
+                .is_attached_without_checksums()
+        });
+        readers.map(|(id, _)| *id).collect()
     }
 
     /// Returns the number of peers with a working connection.

@@ -26,6 +26,11 @@ impl Member {
         guard.handle_member_list(cx, view, from, members, is_read_since);
     }
 
+    /// Handles a peer that has opened its streams as etcd does. It has no lineage summary, so it need not be dialed for one.
+    pub fn handle_etcd_peer(&mut self, id: MemberId) {
+        self.guard.admit_etcd_peer(id);
+    }
+
     /// Returns the lineage with all its branches, unless the member does not keep one.
     #[doc(hidden)]
     pub fn lineage(&self) -> Option<&Lineage> {

@@ -41,6 +41,8 @@ impl Member {
         self.peers.publish_condition(&self.cx, &self.stores);
         let (guard, cx, view) = self.split_guard();
         guard.ask_peers(cx, view);
+        guard.ask_silent_peers(cx, view.node);
+        guard.log_withheld_messages(cx, view.node);
         self.transfers.transfer_when_unfit(
             &mut self.cx,
             &mut self.node,

@@ -1,7 +1,8 @@
 //! Tests of the lineage summaries that members exchange before their messages.
 use prost::Message as _;
 use quorate_core::{
-    Cluster, ClusterMember, FailureKind, Introduction, Lineage, LineageSummary, Member, Settings,
+    Cluster, ClusterMember, FailureKind, Introduction, Lineage, LineageSummary, LogEvent, Member,
+    Settings,
 };
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
@@ -225,6 +226,66 @@ fn connected_peer_that_cannot_be_asked_is_admitted_after_five_seconds() {
         member.handle_tick(now_ms);
         assert_eq!(responds(&mut member), is_admitted, "at {now_ms}");
     }
+}
+
+#[test]
+fn etcd_peer_is_admitted_by_its_streams_unless_it_has_shown_another_lineage() {
+    let mut member = stranger(history(1, false));
+    member.handle_etcd_peer(MemberId(LEADER));
+    assert!(responds(&mut member));
+
+    let mut member = stranger(history(1, false));
+    hear(&mut member, history(2, false));
+    member.handle_etcd_peer(MemberId(LEADER));
+    assert!(!responds(&mut member));
+}
+
+#[test]
+fn follower_introduces_itself_when_its_leader_falls_silent_and_then_once_per_election_timeout() {
+    let mut member = stranger(history(1, false));
+    let tick_ms = config().tick_ms;
+    let mut asked_ticks = Vec::new();
+    hear(&mut member, history(1, false));
+    for tick in 1..=40 {
+        member.handle_tick(tick * tick_ms);
+        if !member.take_output().introductions.is_empty() {
+            asked_ticks.push(tick);
+            hear(&mut member, history(1, false));
+        }
+        if tick <= 20 {
+            assert!(responds(&mut member));
+        }
+    }
+    // The first request is that for the new connection.
+    assert_eq!(asked_ticks, [1, 23, 33]);
+}
+
+#[test]
+fn leader_logs_once_that_it_withholds_messages_from_a_connected_peer() {
+    let (mut member, wal) = follower_with(options_with(Lineage::default()));
+    member.handle_history_summary(&LineageSummary {
+        cluster_id: config().cluster_id.0,
+        member_id: OTHER,
+        is_running: true,
+        may_vote: true,
+        ..LineageSummary::default()
+    });
+    let mut leader = LeaderHarness::elect((member, wal));
+    leader
+        .member
+        .set_active_peers([(MemberId(LEADER), 0)].into());
+    // This message of the other follower has gone to an earlier process, so that one is not introduced.
+    let unintroduced = from_leader(MessageType::MsgHeartbeatResp);
+    leader.member.handle_messages(vec![unintroduced]);
+    for _ in 0..30 {
+        leader.tick();
+        leader.exchange(MessageType::MsgHeartbeatResp, Message::default());
+    }
+    let withheld = Vec::from_iter(leader.notices.iter().filter_map(|notice| match notice {
+        LogEvent::MessagesWithheld { id } => Some(*id),
+        _ => None,
+    }));
+    assert_eq!(withheld, [LEADER]);
 }
 
 /// A member that restarts before its first entry knows nobody. It accepts no stream, and asks nobody.

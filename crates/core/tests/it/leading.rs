@@ -16,6 +16,7 @@ pub(crate) struct LeaderHarness {
     unwritten: Vec<Batch>,
     now_ms: u64,
     pub(crate) replies: Vec<(Token, SubmitResult)>,
+    pub(crate) notices: Vec<quorate_core::LogEvent>,
 }
 
 impl LeaderHarness {
@@ -48,6 +49,7 @@ impl LeaderHarness {
             unwritten: Vec::new(),
             now_ms: 0,
             replies: Vec::new(),
+            notices: Vec::new(),
         }
     }
 
@@ -82,6 +84,7 @@ impl LeaderHarness {
         assert_eq!(actions.fatal, None);
         self.unwritten.extend(actions.persist);
         self.replies.extend(actions.replies);
+        self.notices.extend(actions.notices);
         actions.send
     }
 

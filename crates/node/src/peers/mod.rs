@@ -152,8 +152,11 @@ impl PeerConnections {
             .collect()
     }
 
-    /// Tells the member the leader priorities, and the capabilities of the connected peers.
+    /// Tells the member the leader priorities, the capabilities of the connected peers, and which peers run etcd.
     pub(crate) fn pass_capabilities(&self, member: &mut Member) {
+        for id in self.cluster.transport.etcd_readers() {
+            member.handle_etcd_peer(id);
+        }
         self.capabilities
             .pass_to(member, &self.cluster.transport, self.leader_priority);
     }

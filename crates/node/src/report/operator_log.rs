@@ -293,6 +293,10 @@ impl OperatorLog {
                 .int("remote-revision", *revision)
                 .text("advice", "if no leader is elected, choose the member whose data you want to keep with --survivor; the \
                     cluster loses the other lineage's writes"),
+            LogEvent::MessagesWithheld { id } => self
+                .member_record(Level::Warn, "withholding messages from a member that has not reported its lineage")
+                .text("remote-peer-id", MemberId(*id).to_string())
+                .text("advice", "check that this member can reach its peer URLs"),
             LogEvent::PeerUrlTaken { url, id, name } => self
                 .member_record(Level::Warn, "a peer URL may belong to another member")
                 .text("url", url.as_str())

@@ -20,6 +20,7 @@ mod crashes;
 mod failover;
 mod faults;
 mod final_checks;
+mod firewalls;
 mod leaders;
 mod leases;
 mod lost_data;

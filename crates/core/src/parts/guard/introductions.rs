@@ -3,6 +3,9 @@
 //! A process begins with no peer introduced, and one introduction serves both sides. Two lineages can part only where one of them
 //! gets a branch. So a new branch ends the introductions of all peers but those that follow the same leader's log.
 //!
+//! The side that has ended an introduction may be unable to dial the other. So a member also introduces itself whenever the
+//! messages that it expects stay away (`introductions/silence.rs`).
+//!
 //! | the peer | its messages | this member |
 //! |---|---|---|
 //! | is not introduced | are dropped, except writes for this leader's term, and proposals if it was introduced before | asks it, connected or not |
@@ -26,6 +29,7 @@ use crate::parts::raft_node::RaftNode;
 
 mod outsiders;
 mod rejections;
+mod silence;
 
 /// Time for a peer to be introduced, in milliseconds.
 const PATIENCE_MS: u64 = 5_000;
@@ -62,6 +66,8 @@ pub(super) struct Introductions {
     peers: BTreeMap<u64, Peer>,
     /// Start of each connection to a peer.
     links: BTreeMap<MemberId, u64>,
+    /// Last time at which this member has led, or heard a leader.
+    led_ms: u64,
     due: Vec<MemberId>,
 }
 
@@ -80,6 +86,12 @@ struct Peer {
     is_asked: bool,
     /// Time at which it was last asked.
     asked_ms: Option<u64>,
+    /// Time of its last message.
+    heard_ms: u64,
+    /// Time since which this leader withholds its messages from it.
+    withheld_since_ms: Option<u64>,
+    /// True if that has been logged.
+    is_withholding_logged: bool,
     /// Time since which it is connected without being introduced.
     waiting_since_ms: Option<u64>,
     /// Start of its connection at the last tick.
@@ -219,6 +231,7 @@ impl DataGuard {
             is_unstored: false,
             peers: others.map(|m| (m.id, Peer::default())).collect(),
             links: BTreeMap::new(),
+            led_ms: cx.now_ms,
             due: Vec::new(),
         });
         self.ask_peers(cx, view);
@@ -328,6 +341,16 @@ impl DataGuard {
         }
     }
 
+    /// See [`Member::handle_etcd_peer`](crate::Member::handle_etcd_peer).
+    pub(crate) fn admit_etcd_peer(&mut self, id: MemberId) {
+        if let Some(state) = &mut self.introductions
+            && let Some(peer) = state.peers.get_mut(&id.0)
+            && peer.acquaintance == Acquaintance::Unmet
+        {
+            peer.acquaintance = Acquaintance::Untold;
+        }
+    }
+
     /// Returns true if a peer has lately reported that it cannot vote.
     pub(crate) fn is_peer_suspended(&self, cx: &Context, id: MemberId) -> bool {
         let peer = self
@@ -407,6 +430,7 @@ impl DataGuard {
         use MessageType::{MsgPreVoteResp, MsgProp, MsgVoteResp};
         let from = message.from();
         let now_ms = cx.now_ms;
+        self.note_message(now_ms, message);
         if self.is_introduced(from) {
             let is_vote = matches!(message.r#type(), MsgPreVoteResp | MsgVoteResp);
             let grants_vote = is_vote && !message.reject();

@@ -15,6 +15,7 @@ use crate::parts::proposals::Proposals;
 use crate::parts::quota_monitor::QuotaMonitor;
 use crate::parts::raft_node::RaftNode;
 use crate::parts::reads::Reads;
+use crate::parts::replay::Replay;
 use crate::parts::storage::{self, Storage};
 use crate::parts::transfers::Transfers;
 use crate::quota::Quota;
@@ -52,6 +53,7 @@ pub struct Member {
     elections: Elections,
     transfers: Transfers,
     storage: Storage,
+    replay: Replay,
     proposals: Proposals,
     reads: Reads,
     leases: Leases,

@@ -35,7 +35,7 @@ pub enum RejectReason {
     Ahead,
     /// The message contradicts entries that are committed here.
     Conflict,
-    /// The member installs a snapshot or syncs a removal, and cannot handle this message meanwhile.
+    /// The member waits for its disk before it applies further entries, and cannot handle this message meanwhile.
     Busy,
     /// The sender is unknown to this member, which is the only voter.
     UnknownSender,
@@ -56,7 +56,7 @@ impl fmt::Display for RejectReason {
             Self::BadSnapshot => "with an invalid snapshot",
             Self::Ahead => "about entries that this member never had",
             Self::Conflict => "in conflict with committed entries",
-            Self::Busy => "while a snapshot is installed or a removal is stored",
+            Self::Busy => "while committed entries wait for the disk",
             Self::UnknownSender => "sent by an unknown member",
             Self::OtherHistory => "sent by a member that holds another history",
         })

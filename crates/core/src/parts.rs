@@ -14,6 +14,7 @@
 //! | [`elections`] | election timeouts, and the early election after the loss of a leader |
 //! | [`transfers`] | leader transfers and priorities |
 //! | [`storage`] | flushes, compactions (also `auto_compaction.rs`) and WAL snapshots |
+//! | [`replay`] | whether the member replays history that it has missed, and when entries wait for compactions |
 //! | [`proposals`] | proposals that wait for a leader or for their result (`waiters.rs`), and their authors |
 //! | [`reads`] | linearizable reads, in batches (`read_index.rs`) |
 //! | [`leases`] | renewals, expiry, checkpoints and lists of leases |
@@ -40,5 +41,6 @@ pub(crate) mod proposals;
 pub(crate) mod quota_monitor;
 pub(crate) mod raft_node;
 pub(crate) mod reads;
+pub(crate) mod replay;
 pub(crate) mod storage;
 pub(crate) mod transfers;

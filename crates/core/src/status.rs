@@ -35,6 +35,7 @@ pub struct MemberStatus {
     linearizable_reads: AtomicBool,
     stopping: AtomicBool,
     compacting: AtomicBool,
+    replaying: AtomicBool,
     long_log: AtomicBool,
     long_write: AtomicBool,
     /// Commit index that a leader has told last. This member may lack its entries.
@@ -106,6 +107,7 @@ impl MemberStatus {
             linearizable_reads: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
             compacting: AtomicBool::new(false),
+            replaying: AtomicBool::new(false),
             long_log: AtomicBool::new(false),
             long_write: AtomicBool::new(false),
             leader_committed: AtomicU64::new(0),
@@ -282,6 +284,17 @@ impl MemberStatus {
         self.compacting.load(Ordering::Acquire)
     }
 
+    /// Returns true while this member applies entries that it has missed, or runs the compactions among them. Its data is then
+    /// not the cluster's present state, so no limit may judge it.
+    pub fn is_replaying(&self) -> bool {
+        self.replaying.load(Ordering::Acquire)
+    }
+
+    /// Returns true if the quota may judge the database's size: it is of the present, and no compaction is about to reduce it.
+    pub fn is_size_settled(&self) -> bool {
+        !self.is_replaying() && !self.is_compacting()
+    }
+
     /// Returns true if the log in memory has at least half of its maximum size. When it is compacted, a follower that
     /// is still receiving a snapshot cannot continue from there, and needs another one.
     pub fn log_is_long(&self) -> bool {
@@ -423,6 +436,10 @@ impl MemberStatus {
 
     pub(crate) fn set_stopping(&self) {
         self.stopping.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn set_replaying(&self, replaying: bool) {
+        self.replaying.store(replaying, Ordering::Release);
     }
 
     pub(crate) fn set_compacting(&self, compacting: bool) {

@@ -110,14 +110,19 @@ impl Limiter {
     /// changes.
     pub fn maintain(&self, now_ms: u64, stores: Stores<'_>) -> Vec<Notice> {
         let mut notices = self.guard.maintain(now_ms, stores);
+        self.update_counts(stores);
+        notices.extend(self.state.lock().ledger.take_notices(now_ms));
+        notices
+    }
+
+    /// Brings the counts up to date, and judges nothing.
+    pub fn update_counts(&self, stores: Stores<'_>) {
         while !self.state.lock().ledger.catch_up(&stores.handles.reader) {}
         // After a compaction, a snapshot or skipped events, the usage is counted anew by setting the same rules again.
         if self.state.lock().ledger.needs_walk(stores) {
             let rules = self.state.lock().ledger.rules.clone();
             self.set_rules(stores, rules);
         }
-        notices.extend(self.state.lock().ledger.take_notices(now_ms));
-        notices
     }
 
     /// Returns the prefixes with limits that overlap a prefix: those that the guard names, and then those of the file, the fullest first.

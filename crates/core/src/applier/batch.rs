@@ -39,7 +39,8 @@ pub(crate) struct LocalContext<'a> {
     pub(crate) now_ms: u64,
     /// True if checkpoints of leases are stored whatever the cluster version is.
     pub(crate) lease_checkpoint: bool,
-    pub(crate) quota: &'a Quota,
+    /// `None` if the entry cannot exceed a quota.
+    pub(crate) quota: Option<&'a Quota>,
     /// Limit of the response; `None` if no client waits for it.
     pub(crate) response_limit: Option<ReadLimit>,
     /// Meter for the work of the request.

@@ -14,7 +14,7 @@ use crate::{ApplyResult, Error, Request, StateCapture, Stores};
 #[derive(Clone, Copy)]
 pub(super) struct ApplyContext<'a> {
     pub(super) meter: &'a WorkMeter,
-    pub(super) quota: &'a Quota,
+    pub(super) quota: Option<&'a Quota>,
     pub(super) index: u64,
     pub(super) now_ms: u64,
     pub(super) persist_checkpoints: bool,
@@ -87,7 +87,7 @@ impl Stores {
         permission?;
         progress.permission = Some(Ok(()));
         let cost = quota::cost(request);
-        let fits = cost == 0 || ctx.quota.check_room(cost);
+        let fits = cost == 0 || ctx.quota.is_none_or(|quota| quota.check_room(cost));
         let applied = match progress.written.take().map(|written| *written) {
             // A long write has already run on a fork of the store, on another thread. Its changes are adopted here.
             Some((fork, result)) => {

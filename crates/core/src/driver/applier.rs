@@ -9,14 +9,10 @@ use raft::eraftpb::Entry;
 
 use crate::applier::{ApplyBatch, ApplyError, CommittedEntry, LocalContext};
 use crate::raft_conversion::{conf_state_to_raft, wal_entry_to_raft};
-use crate::{
-    Alarms, ApplyResult, Cluster, Error, Quota, Request, Stores, digest, internal_raft_request,
-};
+use crate::{Alarms, ApplyResult, Cluster, Error, Request, Stores, digest, internal_raft_request};
 
 /// Number of unflushed bytes from which an [`Applier`] flushes.
 const FLUSH_BYTES: u64 = 8 << 20;
-/// Setting that disables a [`Quota`].
-const NO_QUOTA: i64 = -1;
 
 /// Result of the last entry of a batch, if that is a request.
 type LastResult = Option<Result<ApplyResult, Error>>;
@@ -36,7 +32,6 @@ pub struct ApplySettings {
 /// compacts on the caller's thread.
 pub struct Applier {
     stores: Stores,
-    quota: Quota,
     lease_checkpoint: bool,
     /// Unfinished compactions, oldest first. One stays here only while a reader holds it up.
     compactions: VecDeque<CompactionJob>,
@@ -48,8 +43,6 @@ impl Applier {
     /// [`Settings::lease_checkpoint`](crate::Settings::lease_checkpoint), which matters below cluster version 3.6.
     pub fn new(stores: Stores, lease_checkpoint: bool) -> Self {
         Self {
-            // A request that exceeds a quota is applied anyway. Only the alarm, which is an entry, rejects requests.
-            quota: Quota::new(stores.backend.clone(), NO_QUOTA),
             compactions: stores.kv.pending_compaction().into_iter().collect(),
             stores,
             lease_checkpoint,
@@ -195,7 +188,8 @@ impl Applier {
         let local = LocalContext {
             now_ms,
             lease_checkpoint: self.lease_checkpoint,
-            quota: &self.quota,
+            // A request that exceeds a quota is applied anyway. Only the alarm, which is an entry, rejects requests.
+            quota: None,
             response_limit: None,
             meter: &quorate_mvcc::WorkMeter::unlimited(),
         };

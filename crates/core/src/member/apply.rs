@@ -43,6 +43,13 @@ impl Member {
         }
     }
 
+    /// Decides whether committed entries wait for compactions.
+    pub(super) fn pace_replay(&mut self) {
+        let quota = self.quota_monitor.quota();
+        self.replay
+            .pace(&self.cx, &mut self.applying, &self.stores, quota);
+    }
+
     /// Applies up to `count` entries of the backlog, publishes the new state, then replies to the callers.
     ///
     /// One transaction contains the whole batch: the backend stores all of it or nothing. The batch ends early when the
@@ -111,6 +118,7 @@ impl Member {
         }
         self.cx.output.replies.extend(results.changes);
         self.finish_replies(results.requests, effects.out_of_space);
+        self.pace_replay();
         if self
             .leases
             .is_next_expiry_due(&self.node, self.applying.applied())
@@ -152,7 +160,7 @@ impl Member {
         let local = LocalContext {
             now_ms: self.cx.now_ms,
             lease_checkpoint: self.cx.settings.lease_checkpoint,
-            quota: self.quota_monitor.quota(),
+            quota: Some(self.quota_monitor.quota()).filter(|_| self.cx.status.is_size_settled()),
             meter,
             response_limit: client_waits
                 .then(|| response_limit(self.cx.settings.max_request_bytes)),
@@ -246,6 +254,10 @@ impl Member {
             self.cx.status.set_alarms(self.stores.alarm_list());
         }
         self.leases.finish_revoked(&mut self.cx, &effects.revoked);
+        if !effects.compactions.is_empty() {
+            self.replay
+                .note_compactions(&self.cx, self.quota_monitor.quota());
+        }
         self.storage.schedule_compactions(
             &mut self.cx,
             &self.stores.backend,

@@ -54,10 +54,12 @@ impl Member {
         }
     }
 
-    /// Handles the end of a compaction: replies to the callers that waited for it, and starts the next one.
+    /// Handles the end of a compaction: replies to the callers that waited for it, starts the next one, and applies the entries that
+    /// have waited.
     pub fn handle_compacted(&mut self) {
         self.storage
             .handle_compacted(&mut self.cx, &self.stores.backend);
+        self.process_ready();
     }
 
     /// Replies with the result of [`ListJob::run`](crate::ListJob::run), unless its caller has left. The next job can then be taken.

@@ -60,6 +60,9 @@ impl Member {
         {
             return Ok(());
         }
+        if message.get_msg_type() == MessageType::MsgAppend && message.term >= self.node.term() {
+            self.replay.note_append(&self.node, message.commit);
+        }
         match message.get_msg_type() {
             MessageType::MsgPropose => {
                 let forwarded = Forwarded {

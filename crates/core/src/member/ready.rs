@@ -10,6 +10,7 @@ impl Member {
     /// Passes waiting proposals and reads to raft, and processes all of its Readys. Then finishes the reads, leader
     /// transfers and other requests that waited for them. After a fatal error, only updates the status.
     pub(super) fn process_ready(&mut self) {
+        self.pace_replay();
         loop {
             if self.cx.has_failed() {
                 // The applied state may be newer than the published one, so no read may be released.

@@ -13,6 +13,7 @@ use crate::parts::proposals::Proposals;
 use crate::parts::quota_monitor::QuotaMonitor;
 use crate::parts::raft_node::{RaftNode, RecoveredLog};
 use crate::parts::reads::Reads;
+use crate::parts::replay::Replay;
 use crate::parts::storage::Storage;
 use crate::parts::transfers::Transfers;
 use crate::quota::Quota;
@@ -55,6 +56,7 @@ impl Member {
             elections: Elections::new(&cx),
             transfers: Transfers::default(),
             storage,
+            replay: Replay::new(&node),
             proposals: Proposals::new(&cx),
             reads: Reads::default(),
             leases: Leases::default(),

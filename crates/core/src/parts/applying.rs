@@ -21,8 +21,8 @@ pub(crate) use self::long_writes::AfterJob;
 pub(crate) struct Applying {
     applied: Applied,
     digests: RecentDigests,
-    /// Committed entries that are not applied yet. They wait for the next turn, a long write or the installation of a received
-    /// snapshot, or until the commit of a removal is durable.
+    /// Committed entries that are not applied yet. They wait for the next turn, a long write, compactions or the installation of
+    /// a received snapshot, or until the commit of a removal is durable.
     backlog: VecDeque<Entry>,
     long_writes: LongWrites,
     waits: ApplyWaits,

@@ -272,7 +272,7 @@ impl QuotaMonitor {
         let limit_bytes = self.quota.limit_bytes();
         let is_nearly_full = self.quota.is_near_limit(in_use_bytes);
         let is_active = self.track_alarm(stores);
-        if is_nearly_full && cx.now_ms >= self.next_warning_ms {
+        if is_nearly_full && !cx.status.is_replaying() && cx.now_ms >= self.next_warning_ms {
             self.next_warning_ms = cx.now_ms + WARNING_INTERVAL_MS;
             cx.log(LogEvent::QuotaNearlyFull {
                 in_use_bytes,

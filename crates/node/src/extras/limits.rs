@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use quorate_core::CurrentStores;
+use quorate_core::{CurrentStores, Handles, MemberStatus};
 use quorate_insight::limits::Resource;
 use quorate_limits::{GuardMode, Limiter, Notice, Rules, Stores};
 use quorate_metrics::TextEncoder;
@@ -43,6 +43,7 @@ pub(crate) struct Shared {
 struct Worker {
     shared: Arc<Shared>,
     live: CurrentStores,
+    view: Arc<MemberStatus>,
     path: Option<PathBuf>,
     /// Contents of the file at the last check, and the contents that were parsed last.
     seen: Option<Contents>,
@@ -83,7 +84,7 @@ impl Limits {
     /// the quota guard is off.
     pub(crate) fn start(
         config: &Config,
-        live: &CurrentStores,
+        handles: &Handles,
         clock: Clock,
         workers: &Workers,
     ) -> io::Result<Self> {
@@ -106,7 +107,8 @@ impl Limits {
         let path = options.file.clone();
         let mut worker = Worker {
             shared: shared.clone(),
-            live: live.clone(),
+            live: handles.live.clone(),
+            view: handles.view.clone(),
             seen: path.as_deref().map(read),
             parsed: None,
             path,
@@ -143,12 +145,7 @@ impl Worker {
                     self.use_file();
                 }
             }
-            let notices = Stores::with(&self.live, |stores| {
-                self.shared
-                    .limiter
-                    .maintain(self.shared.clock.now_ms(), stores)
-            });
-            notices.iter().for_each(log);
+            Stores::with(&self.live, |stores| self.maintain(stores));
             let revision = self.live.reader().current_revision();
             let is_idle = revision == last_revision;
             last_revision = revision;
@@ -159,6 +156,16 @@ impl Worker {
             };
             let _ = woken.recv_timeout(pause);
         }
+    }
+
+    /// Updates the counts. Lets the guard decide and logs the reached limits, unless the data is that of replayed history.
+    fn maintain(&self, stores: Stores<'_>) {
+        let limiter = &self.shared.limiter;
+        if self.view.is_replaying() {
+            return limiter.update_counts(stores);
+        }
+        let notices = limiter.maintain(self.shared.clock.now_ms(), stores);
+        notices.iter().for_each(log);
     }
 
     /// Parses the contents that were read last, if they have changed, and gives their rules to the limiter. Invalid

@@ -72,7 +72,7 @@ impl RunningExtras {
     pub(crate) fn start_before_raft(&mut self, args: &StartArgs<'_>) -> std::io::Result<()> {
         self.limits = Some(Limits::start(
             args.config,
-            &args.handles.live,
+            &args.handles,
             args.clock,
             &args.workers,
         )?);

@@ -25,7 +25,8 @@ fn with_stores<T>(context: &Context, work: impl FnOnce(Stores<'_>) -> T) -> T {
 
 /// Returns the limiter if it may refuse writes.
 pub(super) fn active(context: &Context) -> Option<&Limiter> {
-    Some(&**context.limiter.as_ref()?).filter(|limiter| limiter.is_active())
+    let limiter = &**context.limiter.as_ref()?;
+    (limiter.is_active() && !context.handles.view.is_replaying()).then_some(limiter)
 }
 
 /// Checks a write against the limits of its prefixes. The ticket must be kept until the write has its result.

@@ -28,6 +28,7 @@ mod members;
 mod oracle;
 mod random_faults;
 mod removals;
+mod replays;
 mod restarts;
 mod snapshots;
 

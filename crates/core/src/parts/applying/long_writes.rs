@@ -37,6 +37,8 @@ pub(super) struct LongWrites {
     read_ahead_index: u64,
     /// The job, until the driver takes it.
     job: Option<LongWriteJob>,
+    /// True while entries wait for compactions (`parts/replay.rs`).
+    awaits_compaction: bool,
     state: State,
 }
 
@@ -133,9 +135,14 @@ impl Applying {
         writes.turn_work.is_some_and(|work| writes.spent > work)
     }
 
-    /// Returns true if entries wait for the next turn or for a long write.
+    /// Sets whether entries wait for compactions. Like any other job, these delay nothing while there is no budget of a turn.
+    pub(crate) fn set_awaits_compaction(&mut self, must_wait: bool) {
+        self.long_writes.awaits_compaction = must_wait && self.long_writes.turn_work.is_some();
+    }
+
+    /// Returns true if entries wait for the next turn, for a long write or for compactions.
     pub(crate) fn awaits_job(&self) -> bool {
-        self.long_writes.state != State::Applying
+        self.long_writes.state != State::Applying || self.long_writes.awaits_compaction
     }
 
     /// Returns the number of entries that only wait for the next turn.

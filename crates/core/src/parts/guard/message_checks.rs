@@ -88,7 +88,8 @@ impl DataGuard {
         why: RejectReason,
     ) {
         cx.status.count_rejected_message();
-        if self.last_rejection != Some((from, why)) {
+        // `Busy` is flow control: the leader sends the message again.
+        if why != RejectReason::Busy && self.last_rejection != Some((from, why)) {
             self.last_rejection = Some((from, why));
             cx.log(LogEvent::MessageRefused { from, why });
         }

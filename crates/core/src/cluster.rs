@@ -442,6 +442,16 @@ pub(crate) fn check_conf_change_data(data: &[u8]) -> Result<(), ChangeError> {
     }
 }
 
+/// Returns the id and the new peer URLs of a member, if the data of a configuration change updates one.
+pub(crate) fn updated_peer_urls(data: &[u8]) -> Option<(u64, Vec<String>)> {
+    let change = ConfChange::decode(data).ok()?;
+    if conf_change_type(&change)? != ConfChangeType::ConfChangeUpdateNode {
+        return None;
+    }
+    let member = parse_context(&change).ok()?.member;
+    Some((member.id, member.peer_urls))
+}
+
 /// Parses the JSON context of a configuration change, and checks that it is about the same member as the change.
 fn parse_context(change: &ConfChange) -> Result<ChangeContext, ChangeError> {
     let bytes = change.context.as_deref().unwrap_or_default();

@@ -17,7 +17,8 @@ impl Host {
     pub(super) fn begin_move(&mut self) {
         self.moving = self.flags.new_move(self.machine.member_id.0);
         self.was_listed_elsewhere = false;
-        if let (Some(_), Some(running)) = (&self.moving, &mut self.machine.running) {
+        if let (Some(moving), Some(running)) = (&mut self.moving, &mut self.machine.running) {
+            moving.note_start(&running.member.history_summary());
             running.remotes.clear();
         }
         self.redial();
@@ -100,7 +101,7 @@ impl Run {
         let ask = |urls: &Vec<String>| self.answer(number, urls.clone(), false);
         let is_found = |urls: &Vec<String>| match state.judge(&own, members, member, &ask(urls)) {
             Finding::Found => true,
-            Finding::MovedFrom(old) => ask(&old).list_of(own.cluster_id).is_none(),
+            Finding::MovedFrom(old) => !state.is_original(own.cluster_id, &ask(&old)),
             Finding::Absent | Finding::Unaware => false,
         };
         state.candidates(members, member).into_iter().find(is_found)

@@ -45,6 +45,8 @@ pub struct LineageSummary {
     pub new_peer_urls: Option<BTreeMap<String, Vec<String>>>,
     /// Peer URLs by member name in its `--initial-cluster`. It is empty before release 0.1.6.
     pub initial_cluster: BTreeMap<String, Vec<String>>,
+    /// Peer URLs by member id, from the updates in its log that it has not applied. It is empty before release 0.1.7.
+    pub logged_peer_urls: BTreeMap<u64, Vec<String>>,
 }
 
 impl LineageSummary {

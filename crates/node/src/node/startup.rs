@@ -65,6 +65,10 @@ pub(super) fn start<R: ReplySink + Send + 'static>(
     if let Some(lineage) = member.lineage().filter(|_| dir.shadow.is_none()) {
         insight.note_restore(lineage);
     }
+    let mut moving = dir.moving;
+    if let Some(moving) = &mut moving {
+        moving.note_start(&member.history_summary());
+    }
     let peers = peer_startup::start(peer_startup::StartArgs {
         config,
         disk: &dir.disk,
@@ -83,7 +87,7 @@ pub(super) fn start<R: ReplySink + Send + 'static>(
         tls: &options.peer_tls,
         remotes: &dir.remotes,
         is_new: opened.is_new,
-        moving: dir.moving,
+        moving,
         insight: &insight,
     })?;
     let (feeds, feed_channels) = Feeds::new(queue.clone(), dir.disk.clone(), config.wal_dir());

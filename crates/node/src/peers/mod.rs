@@ -115,9 +115,9 @@ impl PeerConnections {
         let addresses = &self.cluster.addresses;
         if let PeerChange::Add { id, urls } | PeerChange::Update { id, urls } = &mut change {
             *urls = addresses.dialed(*id, urls);
-            // The search of `--update-peer-urls` adds the peer once it is found.
+            // With `--update-peer-urls`, a peer is dialed once the search has found it. Until then, it may dial this member.
             if urls.is_empty() && addresses.moving.is_some() {
-                return;
+                *urls = moves::nowhere(*id);
             }
         }
         let changed = match &change {

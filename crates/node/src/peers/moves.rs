@@ -5,9 +5,10 @@
 //!
 //! | the member at a listed or a stored URL | is dialed |
 //! |---|---|
-//! | has this member's address in its member list, or in its own flag | yes |
+//! | has this member's address in its member list, its log or its own flag | yes |
+//! | has no leader and no other lineage, and has missed an update that this member had before its start | unless this member's original responds at the old URL |
 //! | does not list this member, has no other lineage, and neither of the two has moved | if `--initial-cluster` puts the two together: it is behind, or has removed this member |
-//! | cannot tell its flag, as etcd, and is not at the URL that it has stored for itself | unless the cluster responds at that URL too |
+//! | cannot tell its flag, as etcd, and is not at the URL that it has stored for itself | unless the original responds at that URL |
 //! | any other | no |
 //!
 //! That needs the member's true address. If its two flags disagree about it, it dials nobody until it has reached itself there.
@@ -36,6 +37,10 @@ pub struct Move {
     listed: PeerUrlsByName,
     /// The list as the flag has it, while that contradicts advertised URLs which are not known to lead to this process.
     disputing_list: Option<PeerUrlsByName>,
+    /// This member's peer URLs in an update that its log had at the start, but that was not applied yet.
+    logged: Option<Vec<String>>,
+    /// True if its data had its current address at the start, so that the flag has not moved it.
+    is_unmoved: bool,
     phase: Phase,
     /// URLs at which each other member has been found.
     found: BTreeMap<u64, Vec<String>>,
@@ -60,7 +65,7 @@ pub enum Finding {
     Absent,
     /// It may be dialed there.
     Found,
-    /// It may be dialed there, unless a member of the cluster responds at these URLs.
+    /// It may be dialed there, unless the answer at these old URLs [is from the original](Move::is_original).
     MovedFrom(Vec<String>),
     /// It knows this member at another address, or not at all.
     Unaware,
@@ -76,9 +81,16 @@ impl Move {
             advertised,
             listed,
             disputing_list: None,
+            logged: None,
+            is_unmoved: false,
             phase: Phase::Unlisted,
             found: BTreeMap::new(),
         }
+    }
+
+    /// Takes in this member's own summary at its start.
+    pub fn note_start(&mut self, own: &LineageSummary) {
+        self.logged = own.logged_peer_urls.get(&self.own_id).cloned();
     }
 
     /// Takes in that the list has another address for this member. It may be that of a move before the last `member update`.
@@ -118,15 +130,21 @@ impl Move {
         let Reply::Members(list) = &answer.reply else {
             return false;
         };
-        let flag = answer
-            .summary
-            .as_ref()
-            .and_then(|s| s.new_peer_urls.as_ref());
-        let in_flag = flag.and_then(|listed| listed.get(&self.name));
+        let told = answer.summary.as_ref();
+        let in_flag = told.and_then(|told| told.new_peer_urls.as_ref()?.get(&self.name));
+        let in_log = told.and_then(|told| told.logged_peer_urls.get(&self.own_id));
         let is_this_one = |member: &&Member| member.id == self.own_id || member.name == self.name;
         let entries = Vec::from_iter(list.members.iter().filter(is_this_one));
-        let mut known_urls = entries.iter().map(|m| &m.peer_ur_ls).chain(in_flag);
+        let in_list = entries.iter().map(|m| &m.peer_ur_ls);
+        let mut known_urls = in_list.chain(in_log).chain(in_flag);
         known_urls.any(|urls| self.is_own(urls)) || (may_be_behind && entries.is_empty())
+    }
+
+    /// Returns true if the answer at an old URL is from a member with this cluster's ID that does not know this one at its current
+    /// address. That URL may also still lead to the member that has left it.
+    #[must_use]
+    pub fn is_original(&self, cluster_id: u64, answer: &Answer) -> bool {
+        answer.list_of(cluster_id).is_some() && !self.is_known_by(answer, false)
     }
 
     /// Returns true if the other member's `--initial-cluster` has this member's address. If it lacks the name, the own list decides.
@@ -144,6 +162,8 @@ impl Move {
         let Some(own) = own.filter(|_| self.phase == Phase::Unlisted) else {
             return false;
         };
+        let mut own_urls = self.logged.iter().chain([&own.peer_ur_ls]);
+        self.is_unmoved = own_urls.any(|urls| self.is_own(urls));
         self.phase = match self.is_own(&own.peer_ur_ls) {
             true => Phase::Settled,
             false => Phase::Outdated,
@@ -195,6 +215,17 @@ impl Move {
         let may_be_behind = !has_moved && !is_apart && self.is_configured_with(answer);
         if self.is_known_by(answer, may_be_behind) {
             return Finding::Found;
+        }
+        // A peer that has a leader learns of an update without this member. etcd does not tell that, so the list must vouch for it.
+        let may_have_missed_update = match told {
+            Some(told) => !told.has_leader && !is_apart,
+            None => self.listed.values().any(|urls| is_same(urls, &answer.urls)),
+        };
+        if self.is_unmoved
+            && may_have_missed_update
+            && let Some(outdated) = list.members.iter().find(|its| its.id == self.own_id)
+        {
+            return Finding::MovedFrom(outdated.peer_ur_ls.clone());
         }
         let tells_flag = told.is_some_and(|told| told.new_peer_urls.is_some());
         match list.members.iter().find(|its| its.id == member.id) {
@@ -295,7 +326,12 @@ fn first_accepted(due: Vec<Update>, members: &[Member]) -> Option<Update> {
         return Some(update.clone());
     }
     let id = MemberId(blocker_of(due.first()?)?.id);
-    Some((id, vec![format!("unix://moving-{id}:0")]))
+    Some((id, nowhere(id)))
+}
+
+/// Returns peer URLs for a member that lead nowhere.
+pub(crate) fn nowhere(id: MemberId) -> Vec<String> {
+    vec![format!("unix://moving-{id}:0")]
 }
 
 #[cfg(test)]

@@ -74,6 +74,17 @@ fn assert_listed(site: &Site, list: &Block, urls: &[(String, String)]) {
     }
 }
 
+/// Returns a cluster that has moved, and whose members still run with the flag.
+fn moved_site(start: &Block) -> Site {
+    let mut site = Site::start(3);
+    site.expect_value("first");
+    site.stop_all();
+    site.set_urls(urls_in("http", "127.0.2"));
+    site.serve_all(start);
+    wait_until_recorded(&site, &[1, 2, 3]);
+    site
+}
+
 /// Gives `m3` another peer URL in the cluster.
 fn update_third_member(site: &mut Site, url: &str) {
     site.set("NEW_URL", url);
@@ -163,13 +174,8 @@ fn members_that_have_swapped_addresses_name_the_flag_and_move_despite_crashes() 
 fn flag_that_stays_set_does_not_undo_a_later_update() {
     let _turn = share_machine();
     let [_, start, list] = blocks(PAGE);
-    let mut site = Site::start(3);
-    site.expect_value("first");
-    site.stop_all();
-    let mut urls = urls_in("http", "127.0.2");
-    site.set_urls(urls.clone());
-    site.serve_all(&start);
-    wait_until_recorded(&site, &[1, 2, 3]);
+    let mut site = moved_site(&start);
+    let mut urls = site.urls().to_vec();
 
     urls[2].1 = free_url();
     update_third_member(&mut site, &urls[2].1);
@@ -189,13 +195,8 @@ fn flag_that_stays_set_does_not_undo_a_later_update() {
 fn member_that_has_missed_its_own_update_catches_up_at_its_new_url() {
     let _turn = share_machine();
     let [_, start, list] = blocks(PAGE);
-    let mut site = Site::start(3);
-    site.expect_value("first");
-    site.stop_all();
-    let mut urls = urls_in("http", "127.0.2");
-    site.set_urls(urls.clone());
-    site.serve_all(&start);
-    wait_until_recorded(&site, &[1, 2, 3]);
+    let mut site = moved_site(&start);
+    let mut urls = site.urls().to_vec();
 
     site.stop(3);
     urls[2].1 = free_url();
@@ -208,6 +209,34 @@ fn member_that_has_missed_its_own_update_catches_up_at_its_new_url() {
     site.wait_for("OK", &"quoratectl put $KEY second".into());
     site.expect_value("second");
     assert_listed(&site, &list, &urls);
+}
+
+#[test]
+fn member_that_has_missed_an_update_forms_a_quorum_with_the_updated_one() {
+    let _turn = share_machine();
+    let [_, start, _] = blocks(PAGE);
+    let mut site = moved_site(&start);
+    site.stop(2);
+    let url = free_url();
+    update_third_member(&mut site, &url);
+    wait_until_third_member_lists(&mut site, &url);
+    site.stop(1);
+    restart_third_member(&mut site);
+    site.serve(2, &start);
+    site.wait_for("OK", &"quoratectl put $KEY second".into());
+}
+
+#[test]
+fn members_that_crash_right_after_an_update_form_a_quorum() {
+    let _turn = share_machine();
+    let [_, start, _] = blocks(PAGE);
+    let mut site = moved_site(&start);
+    site.stop(2);
+    update_third_member(&mut site, &free_url());
+    site.kill_all();
+    restart_third_member(&mut site);
+    site.serve(1, &start);
+    site.wait_for("OK", &"quoratectl put $KEY second".into());
 }
 
 #[test]

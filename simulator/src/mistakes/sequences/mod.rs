@@ -13,6 +13,8 @@
 //! | a replacement is not refused | a new member joins although a peer still lists its predecessor |
 //! | a member tells the truth | one without files reports neither a leader nor a vote |
 mod actions;
+#[cfg(test)]
+mod update_tests;
 
 use std::collections::BTreeMap;
 

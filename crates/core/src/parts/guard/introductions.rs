@@ -22,6 +22,7 @@ use quorate_proto::{MemberId, etcdserverpb as pb};
 use raft::eraftpb::Entry;
 
 use super::{DataGuard, View};
+use crate::cluster::updated_peer_urls;
 use crate::history::{Custody, Lineage, LineageSummary, Moment, OwnData, Step};
 use crate::output::{FailureKind, LogEvent};
 use crate::parts::context::Context;
@@ -268,7 +269,13 @@ impl DataGuard {
     ) -> LineageSummary {
         let own_member = view.stores.cluster.member(cx.settings.member_id.0);
         let peer_url = own_member.and_then(|member| member.peer_urls.first());
+        let log = view.node.store();
+        let unapplied = log.entries_between(view.applying.applied().index, u64::MAX);
+        let changes = unapplied.filter(|entry| Step::from(*entry).is_change);
         let summary = LineageSummary {
+            logged_peer_urls: changes
+                .filter_map(|entry| updated_peer_urls(&entry.data))
+                .collect(),
             peer_url: peer_url.cloned().unwrap_or_default(),
             cluster_id: cx.settings.cluster_id.0,
             member_id: cx.settings.member_id.0,

@@ -92,14 +92,18 @@ impl Search {
             match finding {
                 Finding::Absent => {}
                 Finding::Found => return self.dial(MemberId(member.id), &answer.urls),
-                Finding::MovedFrom(old)
-                    if self.ask(old.clone()).await.list_of(cluster_id).is_none() =>
-                {
+                Finding::MovedFrom(old) if !self.leads_to_original(old.clone()).await => {
                     return self.dial(MemberId(member.id), &answer.urls);
                 }
                 Finding::MovedFrom(_) | Finding::Unaware => self.report(member, &answer.urls),
             }
         }
+    }
+
+    async fn leads_to_original(&self, urls: Vec<String>) -> bool {
+        let answer = self.ask(urls).await;
+        let cluster_id = self.cluster.view.cluster_id().0;
+        self.state.lock().is_original(cluster_id, &answer)
     }
 
     async fn ask(&self, urls: Vec<String>) -> Answer {

@@ -167,6 +167,52 @@ fn only_a_peer_that_knows_the_current_address_is_dialed() {
     );
 }
 
+#[test]
+fn updated_member_dials_a_peer_that_has_missed_the_update_unless_that_may_be_an_original() {
+    let old = members(&["a", "b"]);
+    let updated = members(&["x", "b"]);
+    let behind = answer("b", old.clone(), Some(&["a", "b"]));
+    let judge =
+        |state: &Move, answer: &Answer| state.judge(&own(CLUSTER), &updated, &updated[1], answer);
+    let unless_original = Finding::MovedFrom(vec!["a".to_owned()]);
+
+    let state = started(&["x", "b"], &updated);
+    assert_eq!(judge(&state, &behind), unless_original);
+    assert_eq!(
+        judge(&state, &answer("b", old.clone(), None)),
+        unless_original
+    );
+    assert!(state.is_original(CLUSTER, &answer("a", old.clone(), None)));
+    assert!(!state.is_original(CLUSTER, &answer("a", updated.clone(), None)));
+
+    let mut with_leader = behind.clone();
+    with_leader.summary.as_mut().unwrap().has_leader = true;
+    assert_eq!(judge(&state, &with_leader), Finding::Unaware);
+
+    let copy = started(&["x", "b"], &old);
+    assert_eq!(judge(&copy, &behind), Finding::Unaware);
+}
+
+#[test]
+fn update_counts_although_it_is_only_in_the_log() {
+    let old = members(&["a", "b"]);
+    let logged = LineageSummary {
+        member_id: 2,
+        logged_peer_urls: [(1, vec!["x".to_owned()])].into(),
+        ..LineageSummary::default()
+    };
+    let mut peer = answer("b", old.clone(), Some(&[]));
+    let mut state = Move::new(1, "m1".to_owned(), vec!["x".to_owned()], list(&["x", "b"]));
+    state.note_start(&logged);
+    state.observe(&old);
+    let finding = state.judge(&own(CLUSTER), &old, &old[1], &peer);
+    assert_eq!(finding, Finding::MovedFrom(vec!["a".to_owned()]));
+
+    peer.summary = Some(logged);
+    let finding = started(&["x", "b"], &old).judge(&own(CLUSTER), &old, &old[1], &peer);
+    assert_eq!(finding, Finding::Found);
+}
+
 /// A new member that has restarted before its first entry lists nobody. A copy still has the address of the original's one.
 #[test]
 fn member_that_lists_nobody_is_dialed_only_if_a_flag_puts_the_two_together() {

@@ -1,0 +1,45 @@
+//! Tests of `member update` in a cluster whose members have kept `--update-peer-urls`.
+use super::*;
+use crate::mistakes::host::SITE_SIZE;
+
+/// The address to which member 3 is updated.
+const NEW_ADDRESS: u64 = 2 * SITE_SIZE + 3;
+const NEVER_MS: u64 = u64::MAX;
+
+/// Updates member 3 while member 2 is down, and stops all members. With `lost_power`, they forget that the update was committed.
+fn update_third_member(seed: u64, lost_power: Option<u64>) -> Sequence {
+    let mut sequence = Sequence::new(Run::new(seed, Trace::Off), false);
+    sequence.set_up().unwrap();
+    sequence.set_flag().unwrap();
+    sequence.run.host(2).end(None, NEVER_MS);
+    sequence.run.wait(LONG_STEPS).unwrap();
+    sequence.update_url(NEW_ADDRESS).unwrap();
+    if lost_power.is_none() {
+        sequence.run.wait(LONG_STEPS).unwrap();
+    }
+    sequence.run.host(1).end(lost_power, NEVER_MS);
+    let mut host = sequence.run.hosts.remove(&3).unwrap();
+    host.end(lost_power, NEVER_MS);
+    host.address = NEW_ADDRESS;
+    host.settings.take_flag(&[1, 2, NEW_ADDRESS]);
+    sequence.run.hosts.insert(NEW_ADDRESS, host);
+    sequence
+}
+
+#[test]
+fn updated_member_forms_a_quorum_with_a_peer_that_has_not_applied_the_update() {
+    for (seed, lost_power) in (0..4).flat_map(|seed| [(seed, None), (seed, Some(seed))]) {
+        for peer in [1, 2] {
+            let mut sequence = update_third_member(PAIR_SEEDS_FROM + seed, lost_power);
+            for number in [peer, NEW_ADDRESS] {
+                sequence.run.host(number).end(None, 0);
+            }
+            sequence.run.wait(LONG_STEPS).unwrap();
+            assert!(
+                sequence.run.write(NEW_ADDRESS).unwrap(),
+                "seed {seed} with m{peer}, {lost_power:?}: {}",
+                sequence.run.describe_hosts()
+            );
+        }
+    }
+}

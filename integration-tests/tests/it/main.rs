@@ -18,6 +18,7 @@ mod discovery;
 mod embedded;
 mod encodings;
 mod fault_catalogue;
+mod firewalls;
 mod healing;
 mod host_features;
 mod insight;

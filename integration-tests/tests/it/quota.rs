@@ -239,3 +239,39 @@ fn the_documented_recovery_from_a_full_quota_can_be_repeated() {
         put(cluster, 0, "big", VALUE_BYTES).unwrap();
     });
 }
+
+#[test]
+fn follower_that_replays_compacted_history_raises_no_alarm() {
+    const KEYS: usize = 100;
+    let _turn = share_machine();
+    // The pauses make the compactions much slower than the replay.
+    let mut cluster = start_cluster(&[
+        QUOTA,
+        "--compaction-batch-limit=10",
+        "--compaction-sleep-interval=5ms",
+    ]);
+    let (leader, follower) = leader_and_follower(&cluster);
+    let overwrite = |cluster: &Cluster| {
+        for number in 0..KEYS {
+            let key = format!("key-{number}");
+            let answer = eventually("a put", || Ok(put(cluster, leader, &key, 100_000)?));
+            if number % 10 == 9 {
+                let request = physical_compaction(answer.header.unwrap().revision);
+                let _: CompactionResponse = cluster.call(leader, "KV/Compact", request).unwrap();
+            }
+        }
+    };
+    overwrite(&cluster);
+    cluster.kill(follower).unwrap();
+    overwrite(&cluster);
+    cluster.start_with(follower, &[]).unwrap();
+    eventually("a put", || Ok(put(&cluster, follower, "last", 1)?));
+    for place in [leader, follower] {
+        let log = cluster.log(place);
+        assert!(
+            !log.contains("NOSPACE") && !log.contains("raising alarm"),
+            "{log}"
+        );
+    }
+    assert!(!cluster.log(follower).contains("applying snapshot"));
+}

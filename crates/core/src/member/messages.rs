@@ -49,6 +49,7 @@ impl Member {
         let Some(kind) = guard.admit(cx, view, &message, has_published)? else {
             return Ok(());
         };
+        self.peers.note_message(message.from());
         if kind == raftpb::MessageType::MsgHeartbeat {
             self.node.receive_heartbeat(&mut message);
         }

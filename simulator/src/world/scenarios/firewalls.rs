@@ -110,6 +110,19 @@ fn member_leads_a_follower_that_has_ended_its_introduction() {
     assert_eq!(cluster.world.leader(), Some(cluster.firewalled));
 }
 
+/// An absent member may be replaced by another process with its name.
+#[test]
+fn member_is_not_absent_while_the_leader_hears_it() {
+    let mut cluster = Cluster::new();
+    let id = cluster.world.machine(cluster.firewalled).member_id;
+    let status = cluster.world.member(cluster.leader).status();
+    cluster.world.run_ms(10 * ELECTION_MS);
+    assert!(!status.is_absent(id));
+    cluster.world.kill(cluster.firewalled, false, NEVER_MS);
+    cluster.world.run_ms(10 * ELECTION_MS);
+    assert!(status.is_absent(id));
+}
+
 #[test]
 fn member_serves_after_a_restart_of_any_member() {
     for restarted in 1..=3 {

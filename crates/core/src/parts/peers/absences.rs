@@ -1,4 +1,5 @@
-//! Members that have had no connection to this one for a while. Only such a member may be replaced by one that rejoins.
+//! Members that have had no connection to this one for a while, and have sent it nothing. Only such a member may be replaced by one
+//! that rejoins.
 use std::collections::BTreeMap;
 
 use quorate_proto::MemberId;
@@ -19,6 +20,11 @@ pub(super) struct Absences {
 }
 
 impl Peers {
+    /// Records a message of a member. One that cannot be dialed has no active connection, but is not absent.
+    pub(crate) fn note_message(&mut self, from: u64) {
+        self.absences.since_ms.remove(&from);
+    }
+
     /// Records since when each other member has had no connection, and publishes those that have had none for
     /// [`ABSENT_ELECTIONS`] election timeouts. All times restart when a member is removed. Call it after the connections were set.
     pub(super) fn track_absences(&mut self, cx: &Context, cluster: &Cluster) {

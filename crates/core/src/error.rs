@@ -106,7 +106,7 @@ pub enum Error {
     #[doc(hidden)]
     #[error("this member's files were deleted, moved or hidden by a mount")]
     Suspended,
-    /// The same, and the other members serve with all its data.
+    /// The same, and other members may serve the request, which was not executed.
     #[doc(hidden)]
     #[error("this member has no files; use another one")]
     Superseded,

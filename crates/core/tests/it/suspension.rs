@@ -1,5 +1,8 @@
 //! Tests of a member whose files are gone.
-use quorate_core::{FailureKind, Introduction, Lineage, LineageSummary, Member, Settings};
+use quorate_core::{
+    Error, FailureKind, Introduction, Lineage, LineageSummary, Member, Settings, Submission,
+    SubmitResult, Token,
+};
 
 use crate::following::{LEADER, follower_with};
 use crate::harness::config;
@@ -75,4 +78,16 @@ fn member_with_rejoin_leaves_its_files_only_to_a_cluster_that_contains_them() {
 fn suspended_member_reports_neither_a_leader_nor_a_vote() {
     let summary = suspended_follower(false).history_summary();
     assert!(!summary.has_leader && !summary.may_vote);
+}
+
+#[test]
+fn refusal_sends_clients_away_although_no_peer_has_confirmed_the_data() {
+    let mut member = suspended_follower(false);
+    run(&mut member, 0, &Introduction::Untold);
+    member.handle_submissions(vec![Submission::ReadIndex { token: Token(1) }]);
+    let replies = member.take_output().replies;
+    assert!(
+        matches!(replies[..], [(_, SubmitResult::Failed(Error::Superseded))]),
+        "{replies:?}"
+    );
 }

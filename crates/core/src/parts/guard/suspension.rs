@@ -4,11 +4,11 @@
 //!
 //! | input | while the member is suspended |
 //! |---|---|
-//! | a write | is refused |
+//! | a write | is refused. Unless the member is the only voter, the refusal sends clients to other members |
 //! | a linearizable read, a lease renewal or a login | is served if the member is the only voter, and otherwise refused |
 //! | a Raft message | is dropped, so the member neither votes nor acknowledges |
 //! | a tick | ends the requests that wait too long, flushes, and exchanges lineage summaries that report no leader and no vote |
-//! | the summaries show that the cluster has all its data | is reported, and refusals send clients to other members. With `--rejoin`, the member then leaves its files |
+//! | the summaries show that the cluster has all its data | is reported. With `--rejoin`, the member then leaves its files |
 //!
 //! Nothing else ends it: the driver postpones any other exit until the files are back.
 use std::collections::BTreeMap;
@@ -75,9 +75,9 @@ impl DataGuard {
         };
         let is_refused = changes_state || !node.is_sole_voter();
         if is_refused {
-            let error = match cx.status.is_data_kept() {
-                true => Error::Superseded,
-                false => Error::Suspended,
+            let error = match node.is_sole_voter() {
+                true => Error::Suspended,
+                false => Error::Superseded,
             };
             cx.reply(token, SubmitResult::Failed(error));
         }

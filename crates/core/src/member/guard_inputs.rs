@@ -100,6 +100,7 @@ impl Member {
         self.transfer_leadership_for_stop();
         self.guard.begin_suspension(&self.cx, cause);
         self.update_raft_status();
+        self.flush_for_rescue();
     }
 
     /// Ends a suspension. To Raft, it was like a pause of the process.

@@ -79,12 +79,17 @@ impl Member {
         self.expire_callers();
         let (guard, cx, view) = self.split_guard();
         guard.ask_peers(cx, view);
-        // After a failure, the state may be incomplete.
-        if !self.cx.has_failed() {
-            self.storage
-                .flush_when_due(&mut self.cx, &self.stores.backend);
-        }
+        self.flush_for_rescue();
         self.guard.judge_receipts(&mut self.cx, &self.node);
+    }
+
+    /// Flushes all that a suspended member has applied, without waiting for an interval. An operator may have to copy its open database.
+    pub(super) fn flush_for_rescue(&mut self) {
+        let backend = &self.stores.backend;
+        // After a failure, the state may be incomplete.
+        if !self.cx.has_failed() && backend.durable().index < backend.applied().index {
+            self.storage.start_flush(&mut self.cx, backend);
+        }
     }
 
     /// Proposes the periodic requests: expired leases, lease checkpoints, the cluster version, auto compaction, and

@@ -5,7 +5,7 @@ use quorate_core::{
 };
 
 use crate::following::{LEADER, follower_with};
-use crate::harness::config;
+use crate::harness::{self, Harness, config};
 
 /// Returns a lineage whose only branch ends at `last`.
 fn lineage(last: u64) -> Lineage {
@@ -90,4 +90,28 @@ fn refusal_sends_clients_away_although_no_peer_has_confirmed_the_data() {
         matches!(replies[..], [(_, SubmitResult::Failed(Error::Superseded))]),
         "{replies:?}"
     );
+}
+
+#[test]
+fn suspended_member_flushes_at_once_and_after_each_later_entry() {
+    let mut harness = Harness::started_with(Settings {
+        small_flush_interval_ms: 3_600_000,
+        ..config()
+    });
+    let is_flushed = |harness: &Harness| {
+        let backend = &harness.member.stores().backend;
+        backend.durable().index == backend.applied().index
+    };
+    harness.put("acknowledged", "1");
+    harness.submit(harness::put("unsynced", "2", 0));
+    assert!(!is_flushed(&harness));
+    harness.member.suspend("the WAL is gone".to_owned());
+    harness.run_actions();
+    assert!(is_flushed(&harness));
+
+    assert_eq!(harness.value("unsynced"), None);
+    harness.sync();
+    assert!(harness.value("unsynced").is_some());
+    harness.tick();
+    assert!(is_flushed(&harness));
 }

@@ -7,7 +7,7 @@
 //! | a write | is refused. Unless the member is the only voter, the refusal sends clients to other members |
 //! | a linearizable read, a lease renewal or a login | is served if the member is the only voter, and otherwise refused |
 //! | a Raft message | is dropped, so the member neither votes nor acknowledges |
-//! | a tick | ends the requests that wait too long, flushes, and exchanges lineage summaries that report no leader and no vote |
+//! | a tick | ends the requests that wait too long, flushes all that is applied, and exchanges lineage summaries that report no leader and no vote |
 //! | the summaries show that the cluster has all its data | is reported. With `--rejoin`, the member then leaves its files |
 //!
 //! Nothing else ends it: the driver postpones any other exit until the files are back.

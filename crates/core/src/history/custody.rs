@@ -23,6 +23,8 @@ pub enum Custody {
     Unproven,
     /// They have all entries that are known to be committed, and so all that the database has.
     Committed,
+    /// They also have each entry of the log that can ever be committed. Raft would overwrite the others.
+    Committable,
     /// They have all that clients have written to the member.
     All,
 }
@@ -65,10 +67,26 @@ impl OwnData<'_> {
         for peer in peers.into_iter().filter(|peer| peer.has_leader) {
             match self.custody_of(&peer.history) {
                 Custody::Apart => return Custody::Apart,
+                Custody::Committed if self.is_overtaken_by(peer) => {
+                    best = best.max(Custody::Committable);
+                }
                 custody => best = best.max(custody),
             }
         }
         best
+    }
+
+    /// Returns true if `peer` has committed an entry of a later term than any in this log, in the same cluster and lineage. The terms of
+    /// a log never fall, so each entry of this log that is ever committed precedes that entry, and the peer has it.
+    ///
+    /// A forced cluster has not followed Raft's rules, and may lack entries that were acknowledged. It no longer lists this member.
+    ///
+    /// Source: Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm", section 5.4.
+    fn is_overtaken_by(self, peer: &LineageSummary) -> bool {
+        let has_later_term = |logged: &Lineage| peer.history.term > logged.term;
+        peer.lists_asker
+            && self.committed.shares_a_branch(&peer.history)
+            && self.logged.is_some_and(has_later_term)
     }
 }
 

@@ -39,6 +39,8 @@ pub struct LineageSummary {
     pub has_leader: bool,
     /// True if it is the only voter of its cluster.
     pub is_sole_voter: bool,
+    /// In a response, true if the asker is a member of its cluster. It is false before release 0.1.7.
+    pub lists_asker: bool,
     /// Checksum of its `--initial-cluster-token`.
     pub token: Option<u32>,
     /// Peer URLs by member name, as its `--update-peer-urls` lists them; empty without that flag. `None` before release 0.1.6.

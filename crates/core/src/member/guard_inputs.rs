@@ -46,7 +46,11 @@ impl Member {
             applying: &self.applying,
             peers: &self.peers,
         };
-        self.guard.history_summary_for(&self.cx, view, asker)
+        let is_listed = |id| self.stores.cluster.member(id).is_some();
+        LineageSummary {
+            lists_asker: asker.is_some_and(|asker| is_listed(asker.member_id)),
+            ..self.guard.history_summary_for(&self.cx, view, asker)
+        }
     }
 
     /// Handles a peer's claim that this member was removed. If it is believed, [`Output::is_rejected`](crate::Output::is_rejected)

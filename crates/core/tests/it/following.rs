@@ -132,7 +132,7 @@ fn follower_ignores_transfer_leader_message() {
     assert_eq!(member.status().leader(), MemberId(LEADER));
 }
 
-fn entry(index: u64, data: Vec<u8>) -> Entry {
+pub(crate) fn entry(index: u64, data: Vec<u8>) -> Entry {
     Entry {
         r#type: Some(EntryType::EntryNormal.into()),
         term: Some(1),
@@ -141,7 +141,7 @@ fn entry(index: u64, data: Vec<u8>) -> Entry {
     }
 }
 
-fn put() -> Vec<u8> {
+pub(crate) fn put() -> Vec<u8> {
     let request = pb::InternalRaftRequest {
         header: Some(pb::RequestHeader {
             id: 77,

@@ -3,8 +3,9 @@ use quorate_core::{
     Error, FailureKind, Introduction, Lineage, LineageSummary, Member, Settings, Submission,
     SubmitResult, Token,
 };
+use quorate_proto::raftpb::{Message, MessageType};
 
-use crate::following::{LEADER, follower_with};
+use crate::following::{LEADER, entry, follower_with, from_leader, put};
 use crate::harness::{self, Harness, config};
 
 /// Returns a lineage whose only branch ends at `last`.
@@ -114,4 +115,65 @@ fn suspended_member_flushes_at_once_and_after_each_later_entry() {
     assert!(harness.value("unsynced").is_some());
     harness.tick();
     assert!(is_flushed(&harness));
+}
+
+/// Returns a suspended member with `--rejoin` that has logged three puts in term 1, of which the first is committed.
+fn member_with_uncommitted_entries() -> Member {
+    let (mut member, mut wal) = follower_with(Settings {
+        history: Some(Lineage::default()),
+        rejoins: true,
+        ..config()
+    });
+    member.handle_history_summary(&LineageSummary {
+        history: Lineage::default(),
+        ..summary(0, true)
+    });
+    member.handle_messages(vec![Message {
+        index: Some(0),
+        log_term: Some(0),
+        entries: Vec::from_iter((1..=3).map(|index| entry(index, put()))),
+        commit: Some(1),
+        ..from_leader(MessageType::MsgApp)
+    }]);
+    let batches = member.take_output().persist;
+    member.handle_synced(&wal.append(&batches).unwrap());
+    assert_eq!(member.status().applied(), 1);
+    member.suspend("the WAL is gone".to_owned());
+    member
+}
+
+#[test]
+fn entries_that_can_never_be_committed_do_not_prevent_a_rejoin() {
+    type Change = fn(&mut LineageSummary);
+    let cases: [(&str, Change, bool); 6] = [
+        ("a later leader has committed", |_| {}, true),
+        ("no later leader has", |peer| peer.history.term = 1, false),
+        ("it was forced", |peer| peer.lists_asker = false, false),
+        ("it has no leader", |peer| peer.has_leader = false, false),
+        (
+            "it is apart",
+            |peer| peer.history.branches[0].id += 1,
+            false,
+        ),
+        (
+            "it is untracked",
+            |peer| peer.history.branches.clear(),
+            false,
+        ),
+    ];
+    for (case, change, rejoins) in cases {
+        let mut member = member_with_uncommitted_entries();
+        let mut peer = LineageSummary {
+            history: member.history_summary().history,
+            lists_asker: true,
+            ..summary(0, true)
+        };
+        // The empty entry of a new leader follows the committed put.
+        peer.history.index = 2;
+        peer.history.term = 2;
+        change(&mut peer);
+        run(&mut member, 0, &Introduction::Told(peer));
+        let has_left = member.failure_kind() == Some(FailureKind::LostFiles);
+        assert_eq!(has_left, rejoins, "{case}");
+    }
 }

@@ -8,7 +8,7 @@
 //! | a linearizable read, a lease renewal or a login | is served if the member is the only voter, and otherwise refused |
 //! | a Raft message | is dropped, so the member neither votes nor acknowledges |
 //! | a tick | ends the requests that wait too long, flushes all that is applied, and exchanges lineage summaries that report no leader and no vote |
-//! | the summaries show that the cluster has all its data | is reported. With `--rejoin`, the member then leaves its files |
+//! | the summaries show that the cluster has all its data, apart from entries that can never be committed | is reported. With `--rejoin`, the member then leaves its files |
 //!
 //! Nothing else ends it: the driver postpones any other exit until the files are back.
 use std::collections::BTreeMap;
@@ -115,11 +115,16 @@ impl DataGuard {
         let Some(suspension) = &self.suspension else {
             return;
         };
+        // The lineage ends at the last applied entry, and so does not show whether later ones are committed.
+        let needed = match cx.status.applied() < cx.status.committed() {
+            true => Custody::All,
+            false => Custody::Committable,
+        };
         let receipts = suspension.receipts.values();
         let settled_ms = suspension.since_ms + SETTLE_ELECTIONS * cx.settings.election_timeout_ms();
         let is_kept = cx.now_ms >= settled_ms
             && receipts.clone().any(|peer| peer.has_leader)
-            && self.judge_own_data(cx, node, |own| own.custody_in(receipts)) == Custody::All;
+            && self.judge_own_data(cx, node, |own| own.custody_in(receipts)) >= needed;
         cx.status.set_data_kept(is_kept);
         if is_kept && cx.settings.rejoins {
             let why = format!("{}; the cluster has all its data", suspension.cause);

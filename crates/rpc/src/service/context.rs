@@ -285,7 +285,10 @@ impl Context {
 
     /// Identifies the caller as [`Context::try_identity`] does, but returns the auth store's error instead of a status.
     /// Returns `None` if the token names a log index that this member has not applied yet.
-    fn try_resolve_identity(&self, call: &Call) -> Option<Result<Identity, quorate_auth::Error>> {
+    pub(super) fn try_resolve_identity(
+        &self,
+        call: &Call,
+    ) -> Option<Result<Identity, quorate_auth::Error>> {
         let auth = self.auth();
         if !auth.is_enabled() {
             return Some(Ok(Identity::NONE));

@@ -14,6 +14,7 @@ mod lease;
 mod lease_permissions;
 mod limits;
 mod load_shedder;
+mod local_calls;
 mod lock;
 mod lock_queue;
 mod maintenance;
@@ -214,6 +215,9 @@ fn start_unary(
     call: &mut Call,
     body: Bytes,
 ) -> Result<UnaryResponse, Status> {
+    if local_calls::is_sent_away(context, method, call, &body) {
+        return Err(Status::BEHIND);
+    }
     admit(context, method, call, false, &body)?;
     let call = &*call;
     if let Some(method) = call.insight {

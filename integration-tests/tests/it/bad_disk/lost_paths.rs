@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_integration_tests::http1::http_get;
+use quorate_integration_tests::http1::{Request, http_get};
 use quorate_integration_tests::polling::{wait_for, wait_until};
 use quorate_integration_tests::{Client, Ctl, Server, ServerSetup, ctl, runtime};
 use rustix::process::Signal;
@@ -424,6 +424,37 @@ fn doctor_names_the_intact_member_and_reports_its_recovery() {
     site.expect_three_voters();
     site.expect_key(&ALL, "newest");
     assert!(!site.ctl(2, "doctor").contains("under way"));
+}
+
+#[test]
+fn member_without_files_sends_away_a_client_with_a_newer_token() {
+    let mut site = Site::with_data(&["--bcrypt-cost=4"]);
+    for line in ["user add root:secret", "auth enable"] {
+        site.ctl_ok(0, line);
+    }
+    site.take_volumes(&[0], "moved");
+    site.wait_logged(0, LOST);
+    let login =
+        Request::new("POST /v3/auth/authenticate").body(r#"{"name":"root","password":"secret"}"#);
+    let mut response = String::new();
+    // The second token has an index that the member without files has not applied.
+    for _ in 0..2 {
+        wait_for("\"token\"", || {
+            response = login.fetch(&site.endpoint(1)).unwrap();
+            response.clone()
+        });
+    }
+    let (_, rest) = response.split_once("\"token\":\"").unwrap();
+    let (token, _) = rest.split_once('"').unwrap();
+    let put = Request::new("POST /v3/kv/put")
+        .header("Authorization", token)
+        .body(r#"{"key":"YQ=="}"#);
+    let respond = |n| {
+        put.fetch_within(&site.endpoint(n), Some(Duration::from_secs(60)))
+            .unwrap()
+    };
+    assert_has(&respond(0), &["there is no connection available"]);
+    assert_has(&respond(1), &["200 OK"]);
 }
 
 #[test]

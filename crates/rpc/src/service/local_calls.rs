@@ -1,0 +1,39 @@
+//! The unary calls that a member without files still serves, while the other members may have gone on without it.
+use bytes::Bytes;
+use quorate_frontend::{Call, Method};
+use quorate_proto::etcdserverpb::TxnRequest;
+
+use super::context::{Context, decode_ref};
+use super::kv;
+
+/// Returns true if this member has lost its files, and must send the caller of a unary call to another member.
+///
+/// This comes before all other checks. They would judge the call by outdated users, limits and alarms, or wait for its token.
+pub(super) fn is_sent_away(context: &Context, method: Method, call: &Call, body: &Bytes) -> bool {
+    let view = &context.handles.view;
+    // Such a member reports a leader only if it is the only voter.
+    if view.leader().0 != 0 || view.suspension().is_none() {
+        return false;
+    }
+    call.metadata.has_leader
+        || !is_local(method, body)
+        || context.try_resolve_identity(call).is_none()
+}
+
+/// Returns true if a call asks for this member's own state.
+fn is_local(method: Method, body: &Bytes) -> bool {
+    match method {
+        Method::KvRange => kv::is_serializable(body),
+        Method::KvTxn => {
+            decode_ref::<TxnRequest>(body).is_ok_and(|txn| quorate_mvcc::is_serializable(&txn))
+        }
+        Method::ClusterMemberList
+        | Method::MaintenanceStatus
+        | Method::MaintenanceHash
+        | Method::MaintenanceHashKv
+        | Method::MaintenanceDefragment
+        | Method::HealthCheck
+        | Method::HealthList => true,
+        _ => false,
+    }
+}

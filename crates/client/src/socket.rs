@@ -12,6 +12,7 @@ use tokio::time::timeout;
 
 use crate::channel::ConnectError;
 use crate::endpoint::{Address, Endpoint};
+use crate::settings::Settings;
 
 /// A connection of any kind.
 pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -57,6 +58,17 @@ pub(crate) async fn open(
             go_error_text(&error)
         ))),
     }
+}
+
+/// Returns true if `endpoint` accepts a connection within `limit`. Nothing is sent, so this also holds for a paused process.
+///
+/// # Cancel safety
+///
+/// Cancel safe.
+#[doc(hidden)]
+pub async fn accepts_connections(settings: &Settings, endpoint: &str, limit: Duration) -> bool {
+    let address = Endpoint::parse(endpoint).address;
+    dial(&settings.dialer, &address, limit).await.is_ok()
 }
 
 /// Opens a plain socket. `limit` applies to the DNS lookup and to the connection separately.

@@ -81,6 +81,7 @@ struct StatusDetails {
     ignored_peers: Vec<crate::IgnoredPeer>,
     suspension: Option<String>,
     is_data_kept: bool,
+    peer_revision: i64,
     cluster_version: Arc<str>,
     storage_version: Arc<str>,
     downgrade: Option<Arc<str>>,
@@ -377,6 +378,12 @@ impl MemberStatus {
     #[doc(hidden)]
     pub fn set_read_replica(&self, is_replica: bool) {
         self.read_replica.store(is_replica, Ordering::Relaxed);
+    }
+
+    /// Returns true if this member was started as a read replica, even if it has become a voter.
+    #[doc(hidden)]
+    pub fn is_read_replica(&self) -> bool {
+        self.read_replica.load(Ordering::Relaxed)
     }
 
     /// Makes this member a shadow, before its first tick. It then changes neither keys nor members by itself, and takes entries of

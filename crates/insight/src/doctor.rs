@@ -21,6 +21,7 @@ mod shadow;
 mod space;
 mod status;
 mod verdict;
+mod waiting;
 
 pub use self::backup::AFTER_RESTORE;
 pub use self::examined::Examined;
@@ -28,6 +29,7 @@ pub use self::latency::REFUSED_WRITES;
 pub use self::recommendation::{RESCUE_FILE, Recommendation, Remedy, recommend};
 pub use self::shadow::{SHADOW_LACKS_PASSWORDS, SHADOW_PROVES};
 pub use self::verdict::{Severity, Verdict};
+pub use self::waiting::Waiting;
 
 const DAY_S: f64 = 86_400.0;
 /// Largest difference between two clocks that are both taken to be right.
@@ -133,6 +135,7 @@ impl Report {
             match &examined.metrics {
                 Some(metrics) => {
                     report.check_shadow(examined, metrics, now_s);
+                    report.check_read_replica(examined);
                     report.check_space(examined, metrics);
                     report.check_latencies(examined, metrics);
                     report.check_overload(examined, metrics);
@@ -368,6 +371,16 @@ impl Report {
         }
     }
 
+    /// Reports a voter that was meant to stay a learner.
+    fn check_read_replica(&mut self, examined: &Examined) {
+        if examined.is_read_replica() && !examined.member.is_learner {
+            let problem =
+                "has --read-replica, but is a voter, so elections and writes depend on it";
+            let remedy = "if it should vote, remove the flag; otherwise remove the member, and add it again as a read replica";
+            self.add("settings", Some(examined), problem.to_owned(), remedy);
+        }
+    }
+
     /// Finds settings whose values differ between the members.
     fn check_settings(&mut self, members: &[Examined]) {
         // For each setting, its value on each member, with that member's label.
@@ -497,6 +510,11 @@ mod tests {
                 "space",
                 "quorate_disk_free_bytes{dir=\"wal\"} 1e8",
                 "quorate_disk_free_bytes{dir=\"wal\"} 1e9",
+            ),
+            (
+                "settings",
+                "quorate_server_read_replica 1",
+                "quorate_server_read_replica 0",
             ),
             ("disk", slow, &slow.replace("900", "995")),
             (

@@ -6,6 +6,7 @@ use quorate_core::DatedMark;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::doctor::Waiting;
 use crate::heat::{Column, Span};
 use crate::limits::Limited;
 use crate::operator::{Event, MemberDay};
@@ -138,6 +139,8 @@ pub struct MemberActivity {
     pub error: Option<String>,
     /// True if it is connected, but is etcd or an earlier release.
     pub is_foreign: bool,
+    /// Its data, if it has an `error` because it serves no clients yet.
+    pub waiting: Option<Waiting>,
     /// Its traffic.
     pub traffic: Traffic,
     /// Its heat map.

@@ -47,6 +47,8 @@ pub use extras::shadow::Shadow;
 pub use extras::{MetricsSource, RunningExtras, check as check_extras};
 pub use healing::learners::CatchUp;
 pub use node::{Node, NodeEvent, Options};
+#[doc(hidden)]
+pub use peers::ask_waiting_member;
 pub use peers::{Capabilities, PeerAddresses, token_checksum};
 #[doc(hidden)]
 pub use report::turns::TurnLog;

@@ -80,6 +80,10 @@ fn write_raft(handles: &Handles, text: &mut TextEncoder) {
         .sample(&[], view.suspension().is_some().into());
     text.own_metric("quorate_server_lagging")
         .sample(&[], view.is_behind().into());
+    text.own_metric("quorate_server_peer_revision")
+        .sample(&[], view.peer_revision().unsigned_abs());
+    text.own_metric("quorate_server_read_replica")
+        .sample(&[], view.is_read_replica().into());
     text.etcd_metric("etcd_server_learner_promote_failures");
     for (reason, count) in view.promotions().failed() {
         text.labelled_sample(&[&reason], count);

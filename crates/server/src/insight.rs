@@ -3,8 +3,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_insight::doctor::Waiting;
 use quorate_insight::service::Backups;
-use quorate_node::Node;
+use quorate_node::{Node, ask_waiting_member};
 use quorate_proto::MemberId;
 use quorate_rpc::bytes::Bytes;
 use quorate_rpc::{ConsoleOptions, InsightLink, InsightOptions, MemberError};
@@ -85,6 +86,14 @@ impl<F: Fn() -> Result<Option<Backups>, String> + Send + Sync> InsightLink for L
                 Err(error) => Err(MemberError::Other(error.to_string())),
             }
         })
+    }
+
+    fn ask_waiting_member(&self, id: MemberId) -> Pin<Box<dyn Future<Output = Option<Waiting>>>> {
+        Box::pin(ask_waiting_member(
+            self.transport.clone(),
+            id,
+            MEMBER_TIMEOUT,
+        ))
     }
 
     fn list_backups(&self) -> Result<Option<Backups>, String> {

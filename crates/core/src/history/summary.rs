@@ -31,6 +31,8 @@ pub struct LineageSummary {
     pub revision: i64,
     /// Number of clients' requests in its log that this revision does not include yet.
     pub later_writes: usize,
+    /// Number of entries in its log that it has not applied, if it runs raft. `None` before release 0.1.7.
+    pub unapplied_entries: Option<u64>,
     /// True if it runs raft, and false while it decides how to start.
     pub is_running: bool,
     /// True if it may vote under its id.

@@ -47,7 +47,9 @@ impl Member {
             peers: &self.peers,
         };
         let is_listed = |id| self.stores.cluster.member(id).is_some();
+        let applied = self.applying.applied().index;
         LineageSummary {
+            unapplied_entries: Some(self.node.last_index().saturating_sub(applied)),
             lists_asker: asker.is_some_and(|asker| is_listed(asker.member_id)),
             ..self.guard.history_summary_for(&self.cx, view, asker)
         }

@@ -78,6 +78,11 @@ impl MemberStatus {
         self.details.read().is_data_kept
     }
 
+    /// Returns the highest revision that a peer with this member's data has reported during its suspension, or else 0.
+    pub fn peer_revision(&self) -> i64 {
+        self.details.read().peer_revision
+    }
+
     /// Returns the peers that hold another history.
     pub fn ignored_peers(&self) -> Vec<IgnoredPeer> {
         self.details.read().ignored_peers.clone()
@@ -127,6 +132,10 @@ impl MemberStatus {
 
     pub(crate) fn set_data_kept(&self, is_kept: bool) {
         self.details.write().is_data_kept = is_kept;
+    }
+
+    pub(crate) fn set_peer_revision(&self, revision: i64) {
+        self.details.write().peer_revision = revision;
     }
 
     pub(crate) fn set_damaged(&self, is_damaged: bool) {

@@ -177,3 +177,19 @@ fn entries_that_can_never_be_committed_do_not_prevent_a_rejoin() {
         assert_eq!(has_left, rejoins, "{case}");
     }
 }
+
+#[test]
+fn newer_revision_of_a_peer_is_remembered_after_it_has_gone() {
+    let mut member = suspended_follower(false);
+    let mut peer = summary(9, true);
+    peer.revision = 7;
+    run(&mut member, 0, &Introduction::Told(peer.clone()));
+    peer.revision = 99;
+    peer.history.branches[0].id += 1;
+    peer.has_leader = false;
+    run(&mut member, 60_000, &Introduction::Told(peer));
+    run(&mut member, 120_000, &Introduction::Failed);
+    assert_eq!(member.status().peer_revision(), 7);
+    member.resume();
+    assert_eq!(member.status().peer_revision(), 0);
+}

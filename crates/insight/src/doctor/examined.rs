@@ -3,6 +3,7 @@
 use prost::Message as _;
 use quorate_proto::etcdserverpb as pb;
 
+use super::Waiting;
 use crate::Metrics;
 use crate::limits::Limited;
 use crate::service::MemberActivity;
@@ -29,6 +30,10 @@ pub struct Examined {
     pub is_only_connected: bool,
     /// True if its client port refuses connections.
     pub is_refusing: bool,
+    /// True if its addresses were tried, and none accepts connections.
+    pub is_closed: bool,
+    /// Its data, if it has no status but has reported that to a peer.
+    pub waiting: Option<Waiting>,
     /// True if it names a leader, and has failed a linearizable read.
     pub fails_reads: bool,
     /// True if it names a leader, and was asked for a linearizable read.
@@ -53,6 +58,8 @@ impl Examined {
             settled: None,
             is_only_connected: false,
             is_refusing: false,
+            is_closed: false,
+            waiting: None,
             fails_reads: false,
             was_read: false,
             newest_unix_ms: None,
@@ -64,7 +71,10 @@ impl Examined {
     #[must_use]
     pub fn through_peer(member: pb::Member, activity: &MemberActivity) -> Self {
         if let Some(error) = &activity.error {
-            return Self::unseen(member, error.clone());
+            return Self {
+                waiting: activity.waiting,
+                ..Self::unseen(member, error.clone())
+            };
         }
         Self {
             status: pb::StatusResponse::decode(&activity.status.0[..]).map_err(|e| e.to_string()),
@@ -87,8 +97,28 @@ impl Examined {
         link.map(|(_, active)| active > 0.0)
     }
 
-    pub(super) fn has_leader(&self) -> Option<bool> {
+    /// Returns whether it has a leader, if it has a status.
+    #[must_use]
+    pub fn has_leader(&self) -> Option<bool> {
         self.status.as_ref().ok().map(|status| status.leader != 0)
+    }
+
+    /// Returns true if it has reported nothing, neither itself nor through a peer.
+    #[must_use]
+    pub fn is_silent(&self) -> bool {
+        self.status.is_err() && self.waiting.is_none()
+    }
+
+    /// Returns the value of a metric, or 0 if it has none.
+    pub(super) fn metric(&self, name: &str) -> f64 {
+        let metrics = self.metrics.as_ref();
+        metrics
+            .and_then(|metrics| metrics.value(name))
+            .unwrap_or(0.0)
+    }
+
+    pub(super) fn is_read_replica(&self) -> bool {
+        self.metric("quorate_server_read_replica") > 0.0
     }
 
     /// Returns `name (id)` for messages, or `(id)` if the member has no name.

@@ -4,8 +4,12 @@
 //! |---|---|
 //! | has a leader, and all data of a member without files | replacing that member |
 //! | has a leader, but that is not proven | saving the newest member without files, and replacing it |
+//! | has none, and the newest data may be elsewhere | saving the newest member, and finding that data |
 //! | has none, and a member with its files is among the newest | making that one the survivor |
 //! | has none otherwise | saving the newest member, and restoring that snapshot |
+//!
+//! Silence is not absence. The newest data may be on any member that may be running and has not reported all that it has. It is
+//! certainly elsewhere if a peer has ever reported a higher revision to the member that would be restored.
 //!
 //! Revisions of different lineages cannot be compared. So a member without files is saved too, unless it is connected to the named one and ignores no peer.
 
@@ -26,6 +30,8 @@ pub enum Remedy {
     Survivor,
     /// Save a snapshot of the member, and restore that on all members.
     Restore,
+    /// Save a snapshot of the member, and look for newer data before any recovery.
+    Search,
 }
 
 /// A remedy, with the member that it names.
@@ -35,6 +41,8 @@ pub struct Recommendation<'a> {
     pub remedy: Remedy,
     /// The member.
     pub member: &'a Examined,
+    /// The member of which to save a snapshot first. It differs from `member` if that serves no clients.
+    pub saved: Option<&'a Examined>,
 }
 
 /// Returns the recommendation for these members. There is none if the cluster has a leader and no member has lost its files, or if no
@@ -43,10 +51,10 @@ pub struct Recommendation<'a> {
 pub fn recommend(members: &[Examined]) -> Option<Recommendation<'_>> {
     let (lost, intact): (Vec<_>, Vec<_>) = members
         .iter()
-        .filter(|member| member.status.is_ok())
+        .filter(|member| member.status.is_ok() || member.waiting.is_some_and(|w| w.is_intact))
         .partition(|member| member.loss().is_some());
-    let advise = |remedy, member| Some(Recommendation { remedy, member });
     let newest_lost = lost.iter().copied().max_by_key(|member| member.progress());
+    let advise = |remedy, member| Some(Recommendation::new(remedy, member, newest_lost));
     if intact
         .iter()
         .any(|member| member.has_leader() == Some(true))
@@ -56,21 +64,45 @@ pub fn recommend(members: &[Examined]) -> Option<Recommendation<'_>> {
             false => advise(Remedy::SaveAndReplace, newest_lost?),
         };
     }
-    let newest_intact = intact
-        .into_iter()
-        .max_by_key(|member| (member.progress(), !member.member.is_learner));
-    match newest_intact {
-        Some(member) if newest_lost.map(Examined::progress) <= Some(member.progress()) => {
-            advise(Remedy::Survivor, member)
-        }
-        _ => advise(Remedy::Restore, newest_lost?),
+    let newest_intact = intact.into_iter().max_by_key(|member| {
+        let (revision, index) = member.progress();
+        (
+            revision,
+            member.revision_max(),
+            index,
+            !member.member.is_learner,
+        )
+    });
+    let newest = match newest_intact {
+        Some(member) if newest_lost.map(Examined::progress) <= Some(member.progress()) => member,
+        _ => newest_lost?,
+    };
+    if !newest.doubts(members).is_empty() {
+        advise(Remedy::Search, newest)
+    } else if newest.loss().is_some() {
+        advise(Remedy::Restore, newest)
+    } else {
+        advise(Remedy::Survivor, newest)
     }
 }
 
-impl Recommendation<'_> {
-    /// Returns the other `members` that must be saved first, because the named one may have another lineage.
+impl<'a> Recommendation<'a> {
+    fn new(remedy: Remedy, member: &'a Examined, newest_lost: Option<&'a Examined>) -> Self {
+        let saved = match remedy {
+            Remedy::Replace => None,
+            _ if member.status.is_ok() => Some(member),
+            _ => newest_lost,
+        };
+        Self {
+            remedy,
+            member,
+            saved,
+        }
+    }
+
+    /// Returns the other `members` that must be saved first, because the saved one may have another lineage.
     pub fn outsiders(self, members: &[Examined]) -> impl Iterator<Item = &Examined> {
-        let named = self.member.member.id;
+        let named = self.saved.unwrap_or(self.member).member.id;
         members.iter().filter(move |other| {
             let is_in_line = other.reaches(named) == Some(true) && !other.ignores_a_peer();
             let is_at_risk = other.loss().is_some() && !other.is_data_kept();
@@ -79,12 +111,18 @@ impl Recommendation<'_> {
     }
 
     /// Describes the remedy, for a person who has already read which members are affected.
-    pub(super) fn describe(self) -> String {
+    pub(super) fn describe(self, members: &[Examined]) -> String {
         let label = self.member.label();
         let (revision, _) = self.member.progress();
         let newest = format!(
             "{label}, which has the newest data of those that respond (revision {revision})"
         );
+        let caution = match members.iter().any(Examined::is_silent) {
+            true => {
+                ". First make sure that the other members are stopped, and that none has a data directory with newer data"
+            }
+            false => "",
+        };
         match self.remedy {
             Remedy::Replace => format!(
                 "stop {label} and replace it, because the cluster has all its data (see \"One member lost its data\" in the manual)"
@@ -94,11 +132,17 @@ impl Recommendation<'_> {
                  files of a running member are gone\" in the manual)"
             ),
             Remedy::Survivor => format!(
-                "recover from {newest}: {} (see \"Quorum is lost\" in the manual)",
-                self.member.survivor_step()
+                "recover from {newest}: {} (see \"Quorum is lost\" in the manual){}{caution}",
+                self.member.survivor_step(),
+                self.member.change_of_role()
             ),
             Remedy::Restore => format!(
-                "save {newest}, and restore that snapshot on all members (see \"Restore a snapshot\" in the manual)"
+                "save {newest}, and restore that snapshot on all members (see \"Restore a snapshot\" in the manual){caution}"
+            ),
+            Remedy::Search => format!(
+                "find the newest data before any recovery: {label} has revision {revision}, but {} (see \"Find the newest data\" in \
+                 the manual)",
+                self.member.doubts(members).join("; ")
             ),
         }
     }
@@ -115,7 +159,7 @@ impl Report {
         let Some(recommendation) = recommend(members).filter(|_| !losses.is_empty()) else {
             return false;
         };
-        let step = recommendation.describe();
+        let step = recommendation.describe(members);
         let member = recommendation.member;
         let remedy = match recommendation.remedy {
             Remedy::Replace => format!("put the files back, or {step}"),
@@ -126,17 +170,17 @@ impl Report {
         };
         let finding = self.add("files", Some(member), losses.join(". "), &remedy);
         finding.critical();
-        if recommendation.remedy != Remedy::Replace {
+        if let Some(saved) = recommendation.saved {
             finding.run(&format!(
                 "snapshot save {RESCUE_FILE} --endpoints {}",
-                member.endpoint
+                saved.endpoint
             ));
         }
         for outsider in recommendation.outsiders(members) {
             let problem = format!(
                 "{} has lost its files, and may have another lineage than {}.",
                 outsider.label(),
-                member.label()
+                recommendation.saved.unwrap_or(member).label()
             );
             let remedy = "save this member too before you stop it, because it may have writes that the others lack";
             let finding = self.add("files", Some(outsider), problem, remedy);
@@ -195,22 +239,74 @@ impl Examined {
         self.metric("quorate_server_data_kept") > 0.0
     }
 
-    fn metric(&self, name: &str) -> f64 {
-        let value = self
-            .metrics
-            .as_ref()
-            .and_then(|metrics| metrics.value(name));
-        value.unwrap_or(0.0)
-    }
-
     /// Returns its revision and its applied index.
     fn progress(&self) -> (i64, u64) {
-        self.status.as_ref().map_or((0, 0), |status| {
-            (
-                status.header.unwrap_or_default().revision,
-                status.raft_applied_index,
-            )
-        })
+        match (&self.status, self.waiting) {
+            (Ok(status), _) => {
+                let revision = status.header.unwrap_or_default().revision;
+                (revision, status.raft_applied_index)
+            }
+            (Err(_), Some(waiting)) => (waiting.revision, waiting.index),
+            (Err(_), None) => (0, 0),
+        }
+    }
+
+    /// Returns the highest revision that its reported data can lead to.
+    fn revision_max(&self) -> i64 {
+        let (revision, _) = self.progress();
+        let reported = self.waiting.and_then(|waiting| waiting.revision_max);
+        reported.unwrap_or(revision)
+    }
+
+    /// Returns the reasons to doubt that this member has the newest data of all `members`.
+    fn doubts(&self, members: &[Examined]) -> Vec<String> {
+        let mut doubts = Vec::new();
+        let (revision, _) = self.progress();
+        #[expect(
+            clippy::cast_possible_truncation,
+            reason = "revisions are far below 2^53"
+        )]
+        let peer_revision = self.metric("quorate_server_peer_revision") as i64;
+        if self.loss().is_some() && peer_revision > revision {
+            doubts.push(format!(
+                "a peer has reported revision {peer_revision} to it"
+            ));
+        }
+        for other in members {
+            let id = other.member.id;
+            if id == self.member.id || other.status.is_ok() {
+                continue;
+            }
+            let label = other.label();
+            let is_connected = members.iter().any(|peer| peer.reaches(id) == Some(true));
+            match other.waiting {
+                Some(waiting)
+                    if waiting
+                        .revision_max
+                        .is_none_or(|max| max > self.revision_max()) =>
+                {
+                    doubts.push(format!("{label} may have more in its files"));
+                }
+                None if is_connected || !other.is_closed => {
+                    doubts.push(format!(
+                        "{label} may be running, and has not reported its data"
+                    ));
+                }
+                _ => {}
+            }
+        }
+        doubts
+    }
+
+    /// Returns the sentence that a person must read before this member becomes the survivor, if it is no voter.
+    fn change_of_role(&self) -> &'static str {
+        if self.is_read_replica() {
+            ". It is a read replica and becomes a voter, so start it without --read-replica"
+        } else if self.member.is_learner {
+            ". It is a learner or a read replica and becomes a voter, so start it without --read-replica"
+        } else {
+            ""
+        }
     }
 
     /// Describes how this member becomes the survivor.
@@ -240,6 +336,7 @@ impl Examined {
 mod tests {
     use quorate_proto::etcdserverpb as pb;
 
+    use super::super::Waiting;
     use super::super::tests::{NOW_S, member};
     use super::*;
     use crate::status_error::LOST_FILES;
@@ -247,28 +344,41 @@ mod tests {
     const LINKS: &str = "etcd_network_active_peers{Remote=\"3\"} 1";
 
     /// Examines members, each given by a state and a revision. It has a leader (`L`), has none (`n`), has lost its files (`s`), has lost
-    /// them and found its data in the cluster (`k`), or is down (`x`).
+    /// them and found its data in the cluster (`k`), has lost them and heard of revision 9 (`o`), is down (`x`), only accepts connections
+    /// (`?`), waits (`w`), waits with two more entries in its WAL (`W`), or waits with a WAL of unknown length (`u`).
     fn examine(states: &str) -> Vec<Examined> {
+        let is_third_down = states.split(' ').nth(2) == Some("x0");
+        let links = if is_third_down { "" } else { LINKS };
         let examine = |(id, text): (u64, &str)| {
             let (state, revision) = text.split_at(1);
+            let revision = revision.parse().unwrap();
             let metrics = format!(
-                "{LINKS}\nquorate_server_lagging 0\nquorate_server_data_kept {}",
-                u8::from(state == "k")
+                "{links}\nquorate_server_lagging 0\nquorate_server_data_kept {}\nquorate_server_peer_revision {}",
+                u8::from(state == "k"),
+                9 * u8::from(state == "o")
             );
             let mut member = member(id, &metrics);
             member.member.name = format!("m{id}");
             member.endpoint = format!("url{id}");
             member.is_refusing = state == "x";
+            member.is_closed = state == "x";
+            member.waiting = "wWu".contains(state).then(|| Waiting {
+                revision,
+                revision_max: (state != "u").then(|| revision + 2 * i64::from(state == "W")),
+                is_intact: revision > 0,
+                ..Waiting::default()
+            });
             let status = pb::StatusResponse {
                 header: Some(pb::ResponseHeader {
-                    revision: revision.parse().unwrap(),
+                    revision,
                     ..Default::default()
                 }),
                 leader: u64::from(state == "L"),
-                errors: Vec::from_iter("sk".contains(state).then(|| LOST_FILES.to_owned())),
+                errors: Vec::from_iter("sko".contains(state).then(|| LOST_FILES.to_owned())),
                 ..Default::default()
             };
-            member.status = if state == "x" {
+            member.status = if "x?wWu".contains(state) {
+                member.metrics = None;
                 Err("down".to_owned())
             } else {
                 Ok(status)
@@ -293,6 +403,64 @@ mod tests {
             let members = examine(states);
             let advice = recommend(&members).map(|advice| (advice.remedy, advice.member.member.id));
             assert_eq!(advice, expected, "{states}");
+        }
+    }
+
+    #[test]
+    fn silence_is_not_taken_for_absence() {
+        use Remedy::{Restore, Search, Survivor};
+        for (states, expected) in [
+            ("s2 x0 x0", (Restore, 1)),
+            ("s2 ?0 x0", (Search, 1)),
+            ("k2 ?0 ?0", (Search, 1)),
+            ("n2 ?0 x0", (Search, 1)),
+            ("o2 x0 x0", (Search, 1)),
+            ("o9 x0 x0", (Restore, 1)),
+            ("o2 x0 w9", (Survivor, 3)),
+            ("o2 x0 u9", (Survivor, 3)),
+            ("s5 x0 w3", (Restore, 1)),
+            ("s5 x0 W3", (Restore, 1)),
+            ("s5 x0 W4", (Search, 1)),
+            ("s5 x0 u4", (Search, 1)),
+            ("n5 w0 w0", (Survivor, 1)),
+            ("n5 W5 x0 x0 x0", (Survivor, 2)),
+        ] {
+            let members = examine(states);
+            let advice = recommend(&members).unwrap();
+            assert_eq!(
+                (advice.remedy, advice.member.member.id),
+                expected,
+                "{states}"
+            );
+        }
+    }
+
+    #[test]
+    fn member_that_only_its_peers_reach_is_not_absent() {
+        let mut members = examine("s2 x0 ?0");
+        members[2].is_closed = true;
+        assert_eq!(recommend(&members).unwrap().remedy, Remedy::Search);
+    }
+
+    #[test]
+    fn snapshot_is_not_requested_from_a_survivor_that_waits() {
+        let verdict = Report::of(&examine("o2 x0 w9"), NOW_S).verdict();
+        assert!(verdict.remedy.contains("--survivor=m3"), "{verdict:?}");
+        assert!(verdict.command.unwrap().ends_with("--endpoints url1"));
+    }
+
+    #[test]
+    fn survivor_is_called_a_read_replica_and_a_voter_is_preferred() {
+        for (states, name, is_replica) in
+            [("n5 x0 x0 n6", "m4", true), ("n6 x0 x0 n6", "m1", false)]
+        {
+            let mut members = examine(states);
+            members[3].member.is_learner = true;
+            let metrics = "quorate_server_lagging 0\nquorate_server_read_replica 1";
+            members[3].metrics = Some(crate::Metrics::parse(metrics));
+            let remedy = Report::of(&members, NOW_S).verdict().remedy;
+            assert!(remedy.contains(&format!("--survivor={name}")), "{remedy}");
+            assert_eq!(remedy.contains("is a read replica"), is_replica, "{remedy}");
         }
     }
 

@@ -69,6 +69,15 @@ impl Report {
         if self.foreign_peers.contains(&member.id) || (member.is_learner && self.is_recovering()) {
             return false;
         }
+        if let Some(waiting) = examined.waiting {
+            let problem = match waiting.revision {
+                0 => "is running, but serves no clients yet, and has no readable data".to_owned(),
+                revision => format!("is running at revision {revision}, but serves no clients yet"),
+            };
+            let remedy = "restore the quorum; if the cluster has one, see this member's log";
+            self.add("member", who, problem, remedy);
+            return false;
+        }
         if examined.is_only_connected {
             let note = format!(
                 "{} is unreachable from here but is connected to its peers.",

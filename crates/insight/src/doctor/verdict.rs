@@ -75,7 +75,7 @@ impl Report {
         let last_resort = recovery.map_or_else(String::new, |recovery| {
             format!(
                 "; only if a majority is permanently gone, {}",
-                recovery.describe()
+                recovery.describe(members)
             )
         });
         self.has_quorum = has_quorum(members);
@@ -83,7 +83,7 @@ impl Report {
             let mut problem = "Reads and writes fail: the cluster has no leader.".to_owned();
             let silent = members
                 .iter()
-                .filter(|m| m.status.is_err() && !m.member.is_learner);
+                .filter(|m| m.is_silent() && !m.member.is_learner);
             let silent = Vec::from_iter(silent.map(Examined::label));
             if !silent.is_empty() {
                 problem += &format!(" These voters do not respond: {}.", silent.join(", "));
@@ -180,9 +180,9 @@ fn has_quorum(members: &[Examined]) -> Option<bool> {
     }
     let is_any_leaderless = members.iter().any(|m| m.has_leader() == Some(false));
     let voters = || members.iter().filter(|m| !m.member.is_learner);
-    // A voter that has not responded may still have a leader, unless its port is closed.
+    // A voter that has not responded may still have a leader, unless its port is closed or it waits for one.
     let may_have_leader = voters()
-        .filter(|m| m.has_leader() != Some(false) && !m.is_refusing)
+        .filter(|m| m.has_leader() != Some(false) && !m.is_refusing && m.waiting.is_none())
         .count();
     let is_quorum_possible = may_have_leader > voters().count() / 2;
     if is_any_leaderless && !is_quorum_possible {

@@ -39,6 +39,7 @@ pub(crate) mod quotas;
 pub(crate) mod reachability;
 mod unanswered;
 mod versions;
+mod waiting;
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -66,6 +67,7 @@ pub(crate) use handshakes::{
 pub(crate) use metrics::source as metrics_source;
 pub(crate) use quotas::{pass_reports, reports_of};
 pub(crate) use unanswered::UnansweredRequests;
+pub use waiting::ask_waiting_member;
 
 /// Parts of the peer connections that the raft loop uses.
 pub(crate) struct PeerConnections {

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate_integration_tests::http1::{Request, http_get};
+use quorate_integration_tests::inspect::metric_value;
 use quorate_integration_tests::polling::{wait_for, wait_until};
 use quorate_integration_tests::{Client, Ctl, Server, ServerSetup, ctl, runtime};
 use rustix::process::Signal;
@@ -424,6 +425,28 @@ fn doctor_names_the_intact_member_and_reports_its_recovery() {
     site.expect_three_voters();
     site.expect_key(&ALL, "newest");
     assert!(!site.ctl(2, "doctor").contains("under way"));
+}
+
+#[test]
+fn doctor_never_advises_to_restore_an_old_copy_without_files() {
+    let mut site = Site::with_data(&[]);
+    site.take_volumes(&[0], "moved");
+    site.wait_logged(0, LOST);
+    site.put(2, "newest");
+    let metric = |n, name| metric_value::<u64>(&http_get(&site.endpoint(n), "/metrics"), name);
+    wait_until("a report of the newest revision", || {
+        metric(0, "quorate_server_peer_revision")
+            == metric(2, "etcd_debugging_mvcc_current_revision")
+    });
+    site.kill(&[1, 2]);
+    wait_for("a peer has reported revision", || site.ctl(0, "doctor"));
+
+    site.start(&[2], &[]);
+    wait_for("--survivor=m2", || site.ctl(0, "doctor"));
+    site.server(2).signal(Signal::STOP).unwrap();
+    let report = site.ctl(0, "doctor --command-timeout=1s");
+    assert_has(&report, &["may be running, and has not reported its data"]);
+    assert!(!report.contains("restore that snapshot"), "{report}");
 }
 
 #[test]

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use quorate_proto::MemberId;
 
 use super::DataGuard;
-use crate::history::{Custody, LineageSummary};
+use crate::history::{Custody, LineageSummary, Relation};
 use crate::output::FailureKind;
 use crate::parts::context::Context;
 use crate::parts::raft_node::RaftNode;
@@ -31,6 +31,8 @@ pub(super) struct Suspension {
     since_ms: u64,
     /// The last response of each peer.
     receipts: BTreeMap<u64, LineageSummary>,
+    /// Highest revision that a peer with all committed entries of this member has ever reported.
+    peer_revision: i64,
 }
 
 impl DataGuard {
@@ -86,7 +88,15 @@ impl DataGuard {
 
     /// Records the response of the peer `id` to a suspended member, or that it has none.
     pub(super) fn note_receipt(&mut self, id: u64, summary: Option<&LineageSummary>) {
+        let is_continuation = |peer: &&LineageSummary| {
+            let own = self.lineage();
+            own.is_some_and(|own| own.relation_to(&peer.history) == Relation::Contained)
+        };
+        let revision = summary
+            .filter(is_continuation)
+            .map_or(0, |peer| peer.revision);
         if let Some(suspension) = &mut self.suspension {
+            suspension.peer_revision = suspension.peer_revision.max(revision);
             match summary {
                 Some(summary) => suspension.receipts.insert(id, summary.clone()),
                 None => suspension.receipts.remove(&id),
@@ -101,6 +111,7 @@ impl DataGuard {
             cause,
             since_ms: cx.now_ms,
             receipts: BTreeMap::new(),
+            peer_revision: 0,
         });
     }
 
@@ -108,6 +119,7 @@ impl DataGuard {
         self.suspension = None;
         cx.status.set_suspension(None);
         cx.status.set_data_kept(false);
+        cx.status.set_peer_revision(0);
     }
 
     /// Publishes whether the cluster has all data of this suspended member. If it has, a member that rejoins leaves its files.
@@ -115,6 +127,7 @@ impl DataGuard {
         let Some(suspension) = &self.suspension else {
             return;
         };
+        cx.status.set_peer_revision(suspension.peer_revision);
         // The lineage ends at the last applied entry, and so does not show whether later ones are committed.
         let needed = match cx.status.applied() < cx.status.committed() {
             true => Custody::All,

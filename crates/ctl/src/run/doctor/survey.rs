@@ -5,7 +5,9 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::future::{join_all, select_ok};
 use prost::Message;
-use quorate_client::{CallError, Client, RetryPolicy, Settings, http_get_response};
+use quorate_client::{
+    CallError, Client, RetryPolicy, Settings, accepts_connections, http_get_response,
+};
 use quorate_insight::doctor::{Examined, Report};
 use quorate_insight::operator::{EventsRequest, EventsResponse};
 use quorate_insight::service::{MemberActivity, OPERATOR_PATH, PATH};
@@ -66,6 +68,11 @@ impl Survey {
             responses.combine(member, &self.settings.endpoints, activity)
         }));
         members.sort_by(|a, b| a.member.name.cmp(&b.member.name));
+        for examined in members.iter_mut().filter(|m| m.status.is_err()) {
+            let activity = activities.iter().find(|a| a.id == examined.member.id);
+            examined.waiting = activity.and_then(|activity| activity.waiting);
+        }
+        brief.mark_closed(&mut members, &responses).await;
         // A connected Quorate member would have reported through its peers. So a member can be connected and yet silent
         // only if it is not in `activities`, or is foreign: etcd or an earlier release.
         mark_connected(&mut members, |id| {
@@ -138,6 +145,33 @@ impl Survey {
         &self.settings.endpoints
     }
 
+    /// Sets `is_closed` for each silent member, if no other one has a leader. An endpoint that no member lists may lead to any of them.
+    async fn mark_closed(&self, members: &mut [Examined], responses: &Responses) {
+        if members.iter().any(|m| m.has_leader() == Some(true)) {
+            return;
+        }
+        let is_listed = |endpoint: &String| {
+            let mut urls = members.iter().flat_map(|m| &m.member.client_ur_ls);
+            urls.any(|url| url.ends_with(endpoint))
+        };
+        let endpoints = self.settings.endpoints.iter();
+        let unlisted = Vec::from_iter(endpoints.filter(|endpoint| !is_listed(endpoint)));
+        let mark = async |examined: &mut Examined| {
+            let listed = &examined.member;
+            let client_urls = listed.client_ur_ls.iter().chain(unlisted.iter().copied());
+            // Another member may respond at one of these.
+            let silent_urls = client_urls.filter(|url| responses.is_silent(url));
+            examined.is_closed = self.are_closed(silent_urls.chain(&listed.peer_ur_ls)).await;
+        };
+        join_all(members.iter_mut().filter(|m| m.is_silent()).map(mark)).await;
+    }
+
+    /// Returns true if none of the URLs accepts connections.
+    async fn are_closed(&self, urls: impl Iterator<Item = &String>) -> bool {
+        let attempts = urls.map(|url| accepts_connections(&self.settings, url, self.timeout));
+        !join_all(attempts).await.contains(&true)
+    }
+
     /// Compares the members' hashes at the newest revision that all have, and adds the result to `report`. One member
     /// is asked at a time, because computing a hash can delay etcd's writes.
     async fn compare_hashes(&self, members: &[Examined], report: &mut Report) {
@@ -172,7 +206,9 @@ impl Survey {
             let local_checks = self.health_checks(&BTreeSet::from_iter(metrics_url)).await;
             responses.health_checks.extend(local_checks);
         }
-        let mut report = report_of_health_checks(&responses.health_checks);
+        let mut report = anonymous
+            .report_of_health_checks(&responses.health_checks)
+            .await;
         anonymous.check_leaders(&responses, &mut report).await;
         // The skipped checks are reported only if the cluster is known to have a quorum, which a login needs.
         if report.has_quorum == Some(true) {
@@ -205,7 +241,8 @@ impl Survey {
 
     /// Examines the members at the endpoints without a login.
     pub(in crate::run) async fn glance(&self) -> Report {
-        report_of_health_checks(&self.health_checks(&self.urls(&[])).await)
+        let health_checks = self.health_checks(&self.urls(&[])).await;
+        self.brief().report_of_health_checks(&health_checks).await
     }
 
     /// Asks each member at its client URLs, and at the given endpoints.
@@ -293,50 +330,55 @@ impl Survey {
             .call(method, &request, deadline, RetryPolicy::Repeatable)
             .await
     }
-}
 
-/// Builds a report from health checks alone. A member that responded at several URLs counts once. Peers that appear
-/// only in the others' metrics are added as unreachable, and each URL that failed becomes a note.
-fn report_of_health_checks(health_checks: &ByUrl<Examined>) -> Report {
-    let mut members = Vec::<Examined>::new();
-    let mut errors = Vec::new();
-    let mut refused_count = 0;
-    for (url, response) in health_checks {
-        match response {
-            Ok(examined) => {
-                let is_known = members.iter().any(|m| m.member.id == examined.member.id);
-                if !is_known {
-                    members.push(examined.clone());
+    /// Builds a report from health checks alone. A member that responded at several URLs counts once. Peers that appear
+    /// only in the others' metrics are added as unreachable, and each URL that failed becomes a note.
+    async fn report_of_health_checks(&self, health_checks: &ByUrl<Examined>) -> Report {
+        let mut members = Vec::<Examined>::new();
+        let mut errors = Vec::new();
+        let mut refused_count = 0;
+        for (url, response) in health_checks {
+            match response {
+                Ok(examined) => {
+                    let is_known = members.iter().any(|m| m.member.id == examined.member.id);
+                    if !is_known {
+                        members.push(examined.clone());
+                    }
+                }
+                Err(error) => {
+                    errors.push(format!("{url}: {}", error.reason));
+                    refused_count += usize::from(error.is_refused);
                 }
             }
-            Err(error) => {
-                errors.push(format!("{url}: {}", error.reason));
-                refused_count += usize::from(error.is_refused);
-            }
         }
+        if members.is_empty() {
+            return Report::of_no_member(&errors);
+        }
+        let silent_ids = silent_peer_ids(&members);
+        // The URLs of these peers are unknown. They count as stopped only if there are as many refused connections as
+        // peers.
+        let is_refusing = refused_count >= silent_ids.len();
+        let failed = health_checks.iter().filter(|(_, check)| check.is_err());
+        let is_closed = !members.iter().any(|m| m.has_leader() == Some(true))
+            && errors.len() >= silent_ids.len()
+            && self.are_closed(failed.map(|(url, _)| url)).await;
+        for id in silent_ids {
+            let member = pb::Member {
+                id,
+                ..Default::default()
+            };
+            let reason = "no member in --endpoints confirms that it is running".to_owned();
+            members.push(Examined {
+                is_refusing,
+                is_closed,
+                ..Examined::unseen(member, reason)
+            });
+        }
+        mark_connected(&mut members, |_| true);
+        let mut report = Report::of(&members, now_s());
+        report.notes.extend(errors);
+        report
     }
-    if members.is_empty() {
-        return Report::of_no_member(&errors);
-    }
-    let silent_ids = silent_peer_ids(&members);
-    // The URLs of these peers are unknown. They count as stopped only if there are as many refused connections as
-    // peers.
-    let is_refusing = refused_count >= silent_ids.len();
-    for id in silent_ids {
-        let member = pb::Member {
-            id,
-            ..Default::default()
-        };
-        let reason = "no member in --endpoints confirms that it is running".to_owned();
-        members.push(Examined {
-            is_refusing,
-            ..Examined::unseen(member, reason)
-        });
-    }
-    mark_connected(&mut members, |_| true);
-    let mut report = Report::of(&members, now_s());
-    report.notes.extend(errors);
-    report
 }
 
 /// Returns the ids of the peers that the metrics of `members` list, and that are not among them.

@@ -326,6 +326,7 @@ async fn backups(
 }
 
 /// Asks all members for their activity, concurrently. The entry of a member that cannot answer has the reason.
+/// Without a leader, a health check also reports the data of each member that serves no clients yet.
 async fn activities(
     context: &Context,
     observer: &Observer,
@@ -333,6 +334,7 @@ async fn activities(
 ) -> Vec<MemberActivity> {
     let members = context.handles.view.members();
     let body = Bytes::from(to_string(&request).unwrap_or_default());
+    let seeks_newest_data = matches!(request, ActivityRequest::Health) && !context.has_leader();
     let ask = async |member: &pb::Member| {
         let failed = |error: &str, is_foreign| MemberActivity {
             error: Some(error.to_owned()),
@@ -344,12 +346,21 @@ async fn activities(
             own_activity(context, &observer.insight, request)
         } else {
             let response = observer.link.ask_member(id, ACTIVITY_TOPIC, body.clone());
-            match response.await {
+            let waiting = async {
+                match seeks_newest_data {
+                    true => observer.link.ask_waiting_member(id).await,
+                    false => None,
+                }
+            };
+            let (response, waiting) = tokio::join!(response, waiting);
+            let mut activity = match response {
                 Ok(json) => serde_json::from_slice(&json)
                     .unwrap_or_else(|_| failed("its response is malformed", false)),
                 Err(MemberError::Foreign) => failed("it is etcd or an earlier release", true),
                 Err(MemberError::Other(error)) => failed(&error, false),
-            }
+            };
+            activity.waiting = waiting.filter(|_| activity.error.is_some());
+            activity
         };
         MemberActivity {
             id: member.id,

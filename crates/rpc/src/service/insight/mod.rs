@@ -35,6 +35,7 @@ use parking_lot::Mutex;
 use quorate_frontend::memory_budget::{MemoryPermit, kib};
 use quorate_frontend::{Call, HttpRoute, Status};
 use quorate_insight::Insight;
+use quorate_insight::doctor::Waiting;
 use quorate_insight::service::Backups;
 use quorate_proto::MemberId;
 use tokio::sync::{mpsc, oneshot};
@@ -99,6 +100,9 @@ pub trait InsightLink: Send + Sync {
         topic: &'static str,
         body: Bytes,
     ) -> Pin<Box<dyn Future<Output = Result<Bytes, MemberError>>>>;
+
+    /// Asks another member what data it has. It can respond before it serves clients, and without a Raft connection.
+    fn ask_waiting_member(&self, id: MemberId) -> Pin<Box<dyn Future<Output = Option<Waiting>>>>;
 
     /// Lists what the continuous backup can restore, if there is one. It blocks.
     ///

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use quorate_core::MemberChange;
 use quorate_disk::SimDisk;
 use quorate_insight::Metrics;
-use quorate_insight::doctor::{Examined, Remedy, recommend};
+use quorate_insight::doctor::{Examined, Remedy, Waiting, recommend};
 use quorate_insight::status_error::LOST_FILES;
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb as pb;
@@ -24,7 +24,19 @@ impl Host {
         running.is_some_and(|running| running.is_ready)
     }
 
-    /// Returns what `doctor` learns from this host. A member that serves no clients yet responds only if it `is_relayed` by a peer.
+    /// Returns what a member that serves no clients tells a peer about its data.
+    fn report_data(&self) -> Option<Waiting> {
+        if let Some(summary) = self.history_summary(None) {
+            return Waiting::of(&summary);
+        }
+        let shown = self.shown.as_ref()?;
+        if shown.is_new {
+            return Some(Waiting::EMPTY);
+        }
+        Waiting::of(&shown.response(self.machine.limits.thresholds.excerpt_branches)?)
+    }
+
+    /// Returns what `doctor` learns from this host. A member that serves no clients yet reports its data only if it `is_relayed` by a peer.
     fn examine(&self, is_relayed: bool) -> Examined {
         let listed = pb::Member {
             id: self.machine.member_id.0,
@@ -34,8 +46,10 @@ impl Host {
         };
         let mut examined = Examined::unseen(listed, "it is down".to_owned());
         let running = self.machine.running.as_ref();
-        let Some(running) = running.filter(|running| running.is_ready || is_relayed) else {
-            examined.is_refusing = true;
+        let Some(running) = running.filter(|running| running.is_ready) else {
+            examined.is_refusing = self.member().is_none();
+            examined.is_closed = matches!(self.process, Process::Down { .. });
+            examined.waiting = self.report_data().filter(|_| is_relayed);
             return examined;
         };
         let status = running.member.status();
@@ -53,8 +67,9 @@ impl Host {
             ..pb::StatusResponse::default()
         });
         let mut metrics = format!(
-            "quorate_server_data_kept {}",
-            u8::from(status.is_data_kept())
+            "quorate_server_data_kept {}\nquorate_server_peer_revision {}",
+            u8::from(status.is_data_kept()),
+            status.peer_revision()
         );
         if !status.ignored_peers().is_empty() {
             metrics += "\nquorate_ignored_peer_up 1";
@@ -68,15 +83,12 @@ impl Host {
 }
 
 impl Run {
-    /// Follows the recommendation of `doctor`. Returns false if there is none. No write may lose its last copy by that.
+    /// Follows the recommendation of `doctor`. Returns false if there is none, or if it leaves the choice to the operator. No write may lose its last copy by that.
     pub(super) fn follow_doctor(&mut self) -> CheckResult<bool> {
         let side = self.side_of(false);
         let examine = |number: &u64| {
-            let host = &self.hosts[number];
-            let relays = |peer: &Host| {
-                peer.is_ready() && host.machine.links.contains_key(&peer.machine.member_id)
-            };
-            host.examine(side.iter().any(|peer| relays(&self.hosts[peer])))
+            let relays = |peer: &u64| self.hosts[peer].is_ready() && self.reaches(*peer, *number);
+            self.hosts[number].examine(side.iter().any(relays))
         };
         let members = Vec::from_iter(side.iter().map(examine));
         let Some(recommendation) = recommend(&members) else {
@@ -95,13 +107,15 @@ impl Run {
         for silent in members.iter().filter(|member| member.status.is_err()) {
             self.copy_open_files(address_of(silent));
         }
-        if remedy != Remedy::Replace {
-            self.save_snapshot(chosen);
+        if let Some(saved) = recommendation.saved {
+            self.save_snapshot(address_of(saved));
         }
         match remedy {
             Remedy::Replace | Remedy::SaveAndReplace => self.replace(chosen)?,
+            Remedy::Search => return Ok(false),
             Remedy::Survivor => self.recover_from(chosen),
             Remedy::Restore => {
+                self.check_newest(chosen)?;
                 self.restore_all();
                 self.acknowledged.retain(|write| before.contains(write));
             }
@@ -112,6 +126,23 @@ impl Run {
             return Err(Violation::new("advice keeps acknowledged writes", text));
         }
         Ok(true)
+    }
+
+    /// Checks that no running member with the lineage of `chosen` has writes that `chosen` lacks, whether it serves clients or not.
+    fn check_newest(&self, chosen: u64) -> CheckResult {
+        let lineage_of = |number: u64| self.hosts[&number].member()?.lineage();
+        let saved = self.hosts[&chosen].served_writes();
+        for number in self.side_of(false) {
+            let Some((own, other)) = lineage_of(chosen).zip(lineage_of(number)) else {
+                continue;
+            };
+            let newer = &self.hosts[&number].served_writes() - &saved;
+            if own.is_in_line_with(other) == Some(true) && !newer.is_empty() {
+                let text = format!("m{chosen} lacks the writes {newer:?} of m{number}");
+                return Err(Violation::new("advice restores the newest data", text));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the acknowledged writes that exist anywhere in the original cluster, or with its operator.

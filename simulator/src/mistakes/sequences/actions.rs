@@ -54,6 +54,8 @@ pub(super) enum Action {
     Restore(Members),
     ToggleRejoin,
     FollowDoctor,
+    /// Member 2 stops and loses its directory. Member 3 is restarted, as the first reaction to a lost quorum.
+    Outage,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,7 +105,7 @@ pub(super) const ACTIONS: &[Action] = {
         Move(M::Plain), Move(M::Interrupted), Move(M::WithoutFlag), Move(M::OneLate), Move(M::OneStays),
         SetFlag, DropFlag, MoveAlone(3), MoveAhead(1), Add(&[4]), Add(&[4, 5]), Remove(3), Replace(1), Replace(2),
         Force(1), Force(3), Survive(&[3]), Survive(&[1, 2, 3]), Restore(&[1, 2]), Restore(ALL),
-        ToggleRejoin, FollowDoctor,
+        ToggleRejoin, FollowDoctor, Outage,
     ]
 };
 
@@ -171,6 +173,13 @@ impl Sequence {
                 let has_gaps =
                     !self.run.isolated.is_empty() || self.run.hosts.values().any(is_down);
                 self.has_chosen |= self.run.follow_doctor()? && has_gaps;
+            }
+            Action::Outage => {
+                self.write()?;
+                for address in self.choose(&[2]) {
+                    self.run.move_aside(address, SimDisk::new(address));
+                }
+                self.stop(&[3]);
             }
         }
         Ok(())

@@ -5,6 +5,7 @@
 //! | check | holds if |
 //! |---|---|
 //! | advice keeps acknowledged writes | following `doctor` removes no last copy of one. Open files count as a copy |
+//! | advice restores the newest data | no running member of the same lineage has more than the copy that `doctor` advises to restore |
 //! | a copy never meets its original | no member with `--update-peer-urls` opens a stream from one to the other |
 //! | a healthy member has all writes | it does, unless the operator has replaced data or forced a member |
 //! | a quorum with good data serves | it does once the faults end, or the advice leads there without replacing a member that has its data |
@@ -239,7 +240,7 @@ impl Sequence {
             }
             let has_lost_files = self.run.hosts.values().any(|host| host.loss.is_some());
             if has_lost_files {
-                // Members that have had no leader since their start do not respond to `doctor`.
+                // If `doctor` cannot tell which member is the newest, the operator compares their files.
                 if !self.run.follow_doctor()? {
                     self.run.copy_open_databases();
                     self.has_chosen = true;
@@ -272,7 +273,7 @@ impl Sequence {
             let is_voter = |number: &&u64| self.run.hosts[*number].machine.is_voter();
             let has_quorum =
                 side.iter().filter(is_empty).count() < side.iter().filter(is_voter).count();
-            // If no member responds to `doctor`, the operator names a survivor.
+            // If `doctor` names no survivor, the operator does.
             self.has_chosen |= !has_quorum && !self.run.follow_doctor()?;
             return Ok(());
         };
@@ -289,5 +290,26 @@ impl Sequence {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mistakes::directories::Loss;
+
+    #[test]
+    fn member_that_waits_for_a_quorum_is_preferred_to_an_old_copy_without_files() {
+        let mut sequence = Sequence::new(Run::new(PAIR_SEEDS_FROM, Trace::Off), false);
+        sequence.set_up().unwrap();
+        for action in [Action::Lose(Loss::Deleted, &[1]), Action::Outage] {
+            sequence.perform(action).unwrap();
+            sequence.pause(LONG_STEPS).unwrap();
+        }
+        let acknowledged = sequence.run.acknowledged.clone();
+        assert!(!acknowledged.is_subset(&sequence.run.hosts[&1].served_writes()));
+        assert_eq!(sequence.run.follow_doctor(), Ok(true));
+        sequence.run.converge().unwrap();
+        assert!(acknowledged.is_subset(&sequence.run.hosts[&3].served_writes()));
     }
 }

@@ -119,7 +119,7 @@ impl<'a> Recommendation<'a> {
         );
         let caution = match members.iter().any(Examined::is_silent) {
             true => {
-                ". First make sure that the other members are stopped, and that none has a data directory with newer data"
+                ". First make sure that each unreachable member is stopped, and has no data directory with newer data"
             }
             false => "",
         };

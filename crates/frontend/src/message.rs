@@ -31,6 +31,16 @@ const OWN_BYTES_MAX: usize = 7;
 
 const VARINT_BYTES_MAX: usize = 10;
 
+/// Number of zero bytes between two messages. They leave room for the header of a DATA frame, and count in no length.
+pub(crate) const GAP_BYTES: usize = quorate_http2::DataFrames::HEADER_BYTES;
+
+/// Returns the length of the message that `bytes` begin with, including its prefix; `None` if the prefix is incomplete.
+pub(crate) fn prefixed_len(bytes: &[u8]) -> Option<usize> {
+    let [_is_compressed, body_len @ ..] = *bytes.first_chunk::<PREFIX_BYTES>()?;
+    let body_len = usize::try_from(u32::from_be_bytes(body_len)).ok()?;
+    body_len.checked_add(PREFIX_BYTES)
+}
+
 /// A few bytes stored in the chunk itself, followed by shared bytes.
 #[derive(Clone, Debug)]
 pub(crate) struct MessageChunk {
@@ -58,9 +68,9 @@ impl MessageChunk {
         usize::from(self.own_len) + self.shared.len()
     }
 
-    /// Returns the first `len` bytes without copying them. Returns `None` if the chunk has own bytes, or is shorter.
-    pub(crate) fn slice(&self, len: usize) -> Option<Bytes> {
-        (self.own_len == 0 && len <= self.shared.len()).then(|| self.shared.slice(..len))
+    /// Returns the bytes of the chunk if all of them are shared.
+    pub(crate) fn as_shared(&mut self) -> Option<&mut Bytes> {
+        (self.own_len == 0).then_some(&mut self.shared)
     }
 
     /// Drops the first `count` bytes. The chunk must have more than that.
@@ -79,11 +89,12 @@ impl MessageChunk {
 /// API server reads the rest while it sends it.
 #[derive(Clone, Debug, Default)]
 pub struct Message {
-    /// **Invariant:** no chunk is empty.
+    /// **Invariant:** no chunk is empty. A gap of [`GAP_BYTES`] precedes each message but the first, in the shared bytes
+    /// of the chunk that has its prefix.
     chunks: Vec<MessageChunk>,
     /// Bytes that follow the chunks and are still in the store.
     remainder: Option<Arc<dyn Remainder>>,
-    /// Length of the chunks and the remainder.
+    /// Length of the chunks and the remainder, without the gaps.
     wire_len: usize,
     count: usize,
     /// Length of the longest message, in bytes.
@@ -149,6 +160,18 @@ impl Message {
             all.extend_from_slice(own);
             all.extend_from_slice(shared);
         }
+        // Closes the gaps.
+        let mut end = 0;
+        let mut next = 0;
+        while self.count > 1
+            && let Some(len) = all.get(next..).and_then(prefixed_len)
+        {
+            let len = len.min(all.len() - next);
+            all.copy_within(next..next + len, end);
+            end += len;
+            next += len + GAP_BYTES;
+        }
+        all.truncate(self.wire_len);
         all.freeze()
     }
 
@@ -289,6 +312,9 @@ impl MessageBuilder {
     pub fn begin(&mut self, body_len: usize) {
         self.longest = self.longest.max(body_len);
         let wire_body_len = u32::try_from(body_len).unwrap_or(u32::MAX);
+        if self.count > 0 {
+            self.put_slice(&[0; GAP_BYTES]);
+        }
         // The first byte, the flag for compression, stays 0.
         let mut prefix = [0; PREFIX_BYTES];
         prefix[1..].copy_from_slice(&wire_body_len.to_be_bytes());
@@ -359,6 +385,11 @@ impl MessageBuilder {
         });
     }
 
+    /// Returns the number of appended bytes, without the gaps.
+    fn wire_len(&self) -> usize {
+        self.chunk_bytes + self.buf.len() - self.count.saturating_sub(1) * GAP_BYTES
+    }
+
     fn push_chunk(&mut self, chunk: MessageChunk) {
         self.chunk_bytes += chunk.len();
         self.chunks.push(chunk);
@@ -379,7 +410,7 @@ impl MessageBuilder {
     /// If the appended bytes are not as long as announced: the client would then misread all later messages.
     pub fn finish(self) -> Message {
         assert_eq!(
-            self.chunk_bytes + self.buf.len(),
+            self.wire_len(),
             self.announced,
             "an encoder measures what it writes"
         );
@@ -389,11 +420,12 @@ impl MessageBuilder {
     /// Finishes a piece of a message: its beginning if [`MessageBuilder::begin`] was called, otherwise a later part. A piece
     /// must end between two fields, at any depth, so that the JSON gateway can convert it.
     pub fn finish_part(mut self) -> Message {
+        let wire_len = self.wire_len();
         self.flush_copied();
         Message {
             chunks: self.chunks,
             remainder: None,
-            wire_len: self.chunk_bytes,
+            wire_len,
             count: self.count,
             longest: self.longest,
             memory_permit: None,

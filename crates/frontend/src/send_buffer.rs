@@ -1,5 +1,6 @@
 //! Outgoing bytes: messages as lists of chunks that are sent without copying, and budgets that count the bytes until
 //! they are sent.
+mod frames;
 mod payload;
 
 use std::cell::{Cell, RefCell};

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 
 pub use self::blocked::Probe;
 pub use self::refuse::Refusal;
@@ -21,6 +21,7 @@ use crate::head::RequestHead;
 use crate::header_cache::KnownHeads;
 use crate::hpack::{Decoder, Encoder};
 use crate::output::Output;
+use crate::payload::Payload;
 use crate::stream::Stream;
 use crate::streams::Streams;
 use crate::window::{BdpEstimator, ReceiveWindow, WINDOW_MAX_BYTES};
@@ -55,7 +56,7 @@ pub struct ControlFrames {
 
 /// Server side of an HTTP/2 connection. Processes received bytes, and produces requests and the bytes to write.
 ///
-/// `B` is the payload of responses. Its [`Buf::copy_to_bytes`] should share memory instead of copying. See the
+/// `B` is the payload of responses. Its [`bytes::Buf::copy_to_bytes`] should share memory instead of copying. See the
 /// [crate's page](crate) for an example.
 #[derive(Debug)]
 pub struct Connection<B> {
@@ -114,7 +115,7 @@ pub struct Connection<B> {
     last_served_id: Option<u32>,
 }
 
-impl<B: Buf> Connection<B> {
+impl<B: Payload> Connection<B> {
     /// Creates a connection. The output already has its SETTINGS frame.
     #[must_use]
     pub fn new(config: Config) -> Self {

@@ -66,6 +66,7 @@ impl FrameHeader {
     }
 
     /// Returns the bytes of the header. The length must fit 24 bits.
+    #[inline]
     pub(crate) fn encode(self) -> [u8; HEADER_BYTES] {
         let [.., l0, l1, l2] = self.len.to_be_bytes();
         let [s0, s1, s2, s3] = self.stream_id.to_be_bytes();

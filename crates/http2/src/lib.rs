@@ -6,6 +6,7 @@
 //!
 //! - `:authority` may be any text, since gRPC clients also send values that are not valid in a URI.
 //! - Windows grow with the bandwidth and the round-trip time, within a [`WindowBudget`] that connections share.
+//! - A DATA frame has bytes of only one message of a [`Payload`].
 //! - A stream that is not read stalls no other stream.
 //! - Repeated headers are found in a cache instead of decoded, and large payloads are not copied.
 //! - A request with a repeated header allocates nothing: buffers are kept until [`Connection::free_spare_memory`].
@@ -42,6 +43,7 @@ mod head;
 mod header_cache;
 mod hpack;
 mod output;
+mod payload;
 mod queue;
 mod stream;
 mod streams;
@@ -58,4 +60,5 @@ pub use frame::PREFACE;
 pub use head::RequestHead;
 pub use hpack::Field;
 pub use output::Output;
+pub use payload::{DataFrames, Payload};
 pub use window::WindowBudget;

@@ -160,6 +160,18 @@ impl<B> Output<B> {
         is_shared
     }
 
+    /// Appends finished frames. Returns whether it shares their memory.
+    pub(crate) fn push_frames(&mut self, frames: Bytes) -> bool {
+        self.is_urgent = true;
+        let is_shared = frames.len() >= SHARED_BYTES_MIN;
+        if is_shared {
+            self.push_shared(frames);
+        } else {
+            self.push_copied(&frames);
+        }
+        is_shared
+    }
+
     /// Keeps `payload` alive until all frames that are in the output now are written, since they share its memory.
     pub(crate) fn keep(&mut self, payload: B) {
         if self.is_empty() {

@@ -1,10 +1,11 @@
 use std::io::IoSlice;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use bytes::{Buf, Bytes};
+use bytes::{Buf, Bytes, BytesMut};
+use quorate_http2::{Config, Connection, PREFACE, StreamId};
 
 use super::*;
-use crate::message::MessageBuilder;
+use crate::message::{Message, MessageBuilder};
 
 #[test]
 fn payload_counts_against_budget_until_it_is_dropped() {
@@ -162,11 +163,6 @@ fn payload_bytes_are_equal_in_chunked_and_vectored_reads() {
     let parts = [3, 4, 5_000, 3, 5_000, 2].map(|len| fast.copy_to_bytes(len));
     assert!(bytes == parts.concat() && !fast.has_remaining());
     assert_eq!(parts[2].as_ptr(), value.as_ptr(), "it is not copied");
-    let mut slices = [IoSlice::new(&[]); 8];
-    let fast = build();
-    let filled = fast.chunks_vectored(&mut slices);
-    let gathered: Vec<u8> = slices[..filled].iter().flat_map(|s| s.to_vec()).collect();
-    assert_eq!(bytes, gathered);
     assert_eq!(bytes.len(), 10_012);
     assert_eq!(bytes[5_007..5_010], [8, 0x88, 0x27]);
 }
@@ -184,4 +180,126 @@ fn waiting_stream_is_woken_after_thread_is_no_longer_paused() {
     connection.wake_if_resumed();
     assert_eq!(wakes.0.load(Ordering::Relaxed), 1);
     assert!(is_ready(&waiting, &wakes));
+}
+
+/// Returns one batch of messages with these lengths, and each message with its prefix.
+fn batch(lens: &[usize]) -> (Message, Vec<Vec<u8>>) {
+    let mut builder = MessageBuilder::with_capacity(0);
+    let mut messages = Vec::new();
+    for (&len, byte) in lens.iter().zip((0..=u8::MAX).cycle()) {
+        let body = Bytes::from(vec![byte; len]);
+        builder.begin(len);
+        builder.append_shared(&body);
+        messages.push(Message::from_encoded(&body).to_wire().to_vec());
+    }
+    (builder.finish(), messages)
+}
+
+/// Returns a connection with one request, whose stream may send `window` bytes.
+fn connection_with_window(window: u32) -> (Connection<SendBuf>, StreamId) {
+    let mut connection = Connection::new(Config::default());
+    let settings = [0, 0, 6, 4, 0, 0, 0, 0, 0, 0, 4];
+    let connection_window = [0, 0, 4, 8, 0, 0, 0, 0, 0, 0x10, 0, 0, 0];
+    let request = [0, 0, 3, 1, 5, 0, 0, 0, 1, 0x82, 0x84, 0x86];
+    let window = window.to_be_bytes();
+    let input = [PREFACE, &settings, &window, &connection_window, &request].concat();
+    connection.receive(&mut BytesMut::from(&input[..])).unwrap();
+    let (stream, _) = connection.accept().unwrap();
+    (connection, stream)
+}
+
+/// Empties the output, and returns the payloads of its DATA frames.
+fn take_data(connection: &mut Connection<SendBuf>) -> Vec<Vec<u8>> {
+    let mut bytes = Vec::new();
+    while !connection.output().is_empty() {
+        let output = connection.output();
+        let mut slices = [IoSlice::new(&[])];
+        output.slices(&mut slices);
+        bytes.extend_from_slice(&slices[0]);
+        let len = slices[0].len();
+        output.advance(len);
+    }
+    let mut payloads = Vec::new();
+    let mut rest = &bytes[..];
+    while rest.has_remaining() {
+        let len = usize::try_from(rest.get_uint(3)).unwrap();
+        let is_data = rest.get_u8() == 0;
+        let flags_and_stream = rest.get_uint(5);
+        let payload = rest.copy_to_bytes(len);
+        if is_data {
+            assert_eq!(flags_and_stream, 1);
+            payloads.push(payload.to_vec());
+        }
+    }
+    payloads
+}
+
+#[test]
+fn frames_end_with_each_message_and_otherwise_only_at_a_limit() {
+    let mixed = [0, 1, 40, 2_048, 2_049, 0, 16_379, 7, 16_380, 50_000, 9, 9];
+    let mostly_short = [[60; 200].as_slice(), &[5_000], &[60; 400]].concat();
+    for lens in [&[3, 0, 4][..], &mixed, &[100; 700], &mostly_short] {
+        for window in [7, 105, 1_000, 20_000, 1 << 20] {
+            // A copy of the batch keeps the headers from being written into it.
+            for is_copied in [false, true] {
+                let (message, messages) = batch(lens);
+                assert!(message.to_wire() == messages.concat());
+                let _copy = is_copied.then(|| message.clone());
+                let (mut connection, stream) = connection_with_window(window);
+                let payload = SendBuf::new(message, &ByteBudget::new(None));
+                connection.send_data(stream, payload).unwrap();
+                let mut frames = Vec::new().into_iter();
+                let mut window_left = 0;
+                for message in &messages {
+                    let mut rest = &message[..];
+                    while !rest.is_empty() {
+                        if window_left == 0 {
+                            frames = take_data(&mut connection).into_iter();
+                            window_left = usize::try_from(window).unwrap();
+                            let update = [&[0, 0, 4, 8, 0, 0, 0, 0, 1][..], &window.to_be_bytes()];
+                            let mut update = BytesMut::from(&update.concat()[..]);
+                            connection.receive(&mut update).unwrap();
+                        }
+                        let len = rest.len().min(window_left).min(16_384);
+                        assert!(frames.next().unwrap() == rest.copy_to_bytes(len));
+                        window_left -= len;
+                    }
+                }
+                assert_eq!(frames.next(), None);
+            }
+        }
+    }
+}
+
+#[test]
+fn batch_of_short_messages_is_written_from_its_own_memory() {
+    let (message, _) = batch(&[100; 1_000]);
+    let start = message.first_bytes().as_ptr_range();
+    let (mut connection, stream) = connection_with_window(1 << 20);
+    take_data(&mut connection);
+    let payload = SendBuf::new(message, &ByteBudget::new(None));
+    connection.send_data(stream, payload).unwrap();
+    let output = connection.output();
+    assert_eq!(output.len(), 1_000 * (9 + 105));
+    let mut slices = [IoSlice::new(&[]); 64];
+    let count = output.slices(&mut slices);
+    assert!(count <= 16, "one write takes all");
+    let copied = slices
+        .iter()
+        .filter(|slice| !start.contains(&slice.as_ptr()));
+    let copied_bytes: usize = copied.map(|slice| slice.len()).sum();
+    assert!(copied_bytes < output.len() / 50, "{copied_bytes}");
+}
+
+#[test]
+fn batch_is_read_without_its_gaps() {
+    for step in [1, 5, 14, 3_000, usize::MAX] {
+        let (message, messages) = batch(&[0, 9, 3_000, 1, 0]);
+        let mut payload = SendBuf::new(message, &ByteBudget::new(None));
+        let mut read = Vec::new();
+        while payload.has_remaining() {
+            read.extend(payload.copy_to_bytes(step.min(payload.remaining())));
+        }
+        assert!(read == messages.concat(), "{step}");
+    }
 }

@@ -2,11 +2,10 @@
 //!
 //! A peer acknowledges a ping after it has received all earlier frames. If it has not opened the window of a stream by then,
 //! the reader of that stream is the cause, and not the path.
-use bytes::Buf;
-
 use super::{Connection, StreamId};
 use crate::error::ErrorCode;
 use crate::frame::kind;
+use crate::payload::Payload;
 
 /// Payload of the pings of [`Connection::probe`].
 pub(super) const PROBE_PING: [u8; 8] = *b"progress";
@@ -17,7 +16,7 @@ pub(super) const PROBE_PING: [u8; 8] = *b"progress";
 pub struct Probe(u64);
 
 #[doc(hidden)]
-impl<B: Buf> Connection<B> {
+impl<B: Payload> Connection<B> {
     /// Sends a ping.
     pub fn probe(&mut self) -> Probe {
         self.output.push_frame(kind::PING, 0, 0, &PROBE_PING);

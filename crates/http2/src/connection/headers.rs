@@ -1,7 +1,7 @@
 //! Received header blocks: requests and their trailers. Source: RFC 9113 section 8.1.
 use std::sync::Arc;
 
-use bytes::{Buf, BytesMut};
+use bytes::BytesMut;
 
 use super::receive::{check_priority, strip_padding};
 use super::{Connection, StreamId};
@@ -9,6 +9,7 @@ use crate::error::{Error, ErrorCode};
 use crate::frame::{FrameHeader, HEADER_BYTES, flag};
 use crate::head::{RequestHead, check_fields};
 use crate::hpack::Field;
+use crate::payload::Payload;
 use crate::stream::Stream;
 
 /// Longest encoded header block, in bytes.
@@ -31,7 +32,7 @@ pub(super) enum Rejection {
     Malformed,
 }
 
-impl<B: Buf> Connection<B> {
+impl<B: Payload> Connection<B> {
     /// Handles a HEADERS frame. Processes its header block if that is complete, and otherwise keeps it for CONTINUATION frames.
     pub(super) fn receive_headers(
         &mut self,

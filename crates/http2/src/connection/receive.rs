@@ -1,5 +1,5 @@
 //! Received frames. Source: RFC 9113 section 6.
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf as _, Bytes, BytesMut};
 
 use super::blocked::PROBE_PING;
 use super::refuse::ActiveRefusal;
@@ -8,6 +8,7 @@ use crate::error::{Error, ErrorCode};
 use crate::frame::{
     FrameHeader, HEADER_BYTES, PAYLOAD_MAX_BYTES, WITHOUT_RESERVED_BIT, flag, kind,
 };
+use crate::payload::Payload;
 use crate::stream::Stream;
 use crate::window::{BDP_PING, WINDOW_MAX_BYTES};
 
@@ -35,7 +36,7 @@ const PIECES_MAX: usize = 64 * 1024;
 /// Largest piece of data that is joined with the unread piece before it, in bytes.
 const COALESCED_BYTES_MAX: usize = 1_024;
 
-impl<B: Buf> Connection<B> {
+impl<B: Payload> Connection<B> {
     /// Consumes the client's preface and all complete frames in `input`, and handles them. Stops at the first error.
     /// With a `refusal`, a request that `input` has completely may be refused before it becomes a stream.
     pub(super) fn receive_frames(

@@ -1,12 +1,13 @@
 //! Refusal of requests before they become streams, for a server that gets more of them than it can serve.
 use std::sync::Arc;
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf as _, BytesMut};
 
 use super::Connection;
 use crate::error::Error;
 use crate::frame::{FrameHeader, HEADER_BYTES, PAYLOAD_MAX_BYTES, flag, kind};
 use crate::head::RequestHead;
+use crate::payload::Payload;
 
 /// Rule by which [`Connection::receive_or_refuse`] refuses requests, and the response that they get.
 pub struct Refusal<'a> {
@@ -36,7 +37,7 @@ impl<'a> ActiveRefusal<'a> {
     }
 }
 
-impl<B: Buf> Connection<B> {
+impl<B: Payload> Connection<B> {
     /// Handles the frame whose payload is at the beginning of `input`, if it begins a short request: one whose HEADERS
     /// frame and only DATA frame are both in `input`. Either refuses the request and consumes both frames, or opens its
     /// stream and leaves the DATA frame in `input`. Returns false, and leaves `input` as it is, for all other frames.

@@ -1,14 +1,19 @@
 //! Sending of responses.
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 
 use super::{Connection, StreamClosed, StreamId};
 use crate::error::ErrorCode;
 use crate::frame::{PAYLOAD_MAX_BYTES, flag, kind};
+use crate::output::Output;
+use crate::payload::Payload;
 
 /// Largest buffer that is kept for the next header block, in bytes.
 const ENCODED_KEPT_BYTES: usize = 256;
 
-impl<B: Buf> Connection<B> {
+/// Number of bytes after which the turn of a stream ends. Longer turns would delay other streams.
+const TURN_BYTES: usize = PAYLOAD_MAX_BYTES;
+
+impl<B: Payload> Connection<B> {
     /// Sends the header of a response. If `is_end` is true, the response has nothing else.
     ///
     /// # Errors
@@ -40,17 +45,14 @@ impl<B: Buf> Connection<B> {
         let len = payload.remaining();
         let window = usize::try_from(stream.send_window.min(self.send_window)).unwrap_or(0);
         let has_turn = self.send_queue.is_empty() && stream.unsent.is_empty();
-        let fits_one_frame = len > 0 && len <= window.min(PAYLOAD_MAX_BYTES);
+        let fits_one_turn = len > 0 && len <= window.min(TURN_BYTES);
         let has_output_room = self.output.len() < self.config.output_max_bytes;
-        if has_turn && fits_one_frame && has_output_room {
+        if has_turn && fits_one_turn && has_output_room {
             // Most responses are short and can be sent at once.
             stream.send_window -= as_window(len);
             self.send_window -= as_window(len);
             self.has_responded = true;
-            let is_shared = self
-                .output
-                .push_frame_from(kind::DATA, 0, id.0, &mut payload, len);
-            if is_shared {
+            if push_turn(&mut self.output, id, &mut payload, window).is_shared {
                 // The frame shares the payload's memory, so the payload must live until the frame is written.
                 self.output.keep(payload);
             }
@@ -170,19 +172,19 @@ impl<B: Buf> Connection<B> {
         }
     }
 
-    /// Moves queued data to the output until the window or the output is full. Each stream sends one frame in turn.
+    /// Moves queued data to the output until the window or the output is full. The streams take turns.
     pub(super) fn send_queued(&mut self) {
         while self.send_window > 0
             && self.output.len() < self.config.output_max_bytes
             && let Some(id) = self.send_queue.pop_front()
         {
-            self.send_frame(id);
+            self.send_turn(id);
         }
     }
 
-    /// Sends one DATA frame of a stream's queued data, if the windows allow it. Queues the stream again if it has more, or
+    /// Sends one turn of a stream's queued data, if the windows allow it. Queues the stream again if it has more, or
     /// else ends the response if its end is waiting.
-    fn send_frame(&mut self, id: u32) {
+    fn send_turn(&mut self, id: u32) {
         let Some(stream) = self.streams.get_mut(id) else {
             return;
         };
@@ -191,14 +193,13 @@ impl<B: Buf> Connection<B> {
             return;
         };
         let window = usize::try_from(stream.send_window.min(self.send_window)).unwrap_or(0);
-        // Larger frames would delay other streams, so they are not used even if the peer accepts them.
-        let len = payload.remaining().min(window).min(PAYLOAD_MAX_BYTES);
+        let Turn { len, is_shared } = push_turn(&mut self.output, StreamId(id), payload, window);
         if len == 0 {
             return;
         }
         // The stream makes progress, so it no longer counts as blocked by its reader.
         stream.blocked_checks = 0;
-        stream.is_shared |= self.output.push_frame_from(kind::DATA, 0, id, payload, len);
+        stream.is_shared |= is_shared;
         if !payload.has_remaining() {
             let payload = stream.unsent.pop_front();
             // The payload must live until the frames that share its memory are written.
@@ -218,6 +219,41 @@ impl<B: Buf> Connection<B> {
             self.send_last_frame(id, fields);
         }
     }
+}
+
+/// Data that a stream has sent in one turn.
+struct Turn {
+    /// Number of bytes, without the headers of the frames.
+    len: usize,
+    /// True if the output shares memory with the payload.
+    is_shared: bool,
+}
+
+/// Appends the DATA frames of one turn to `output`, with at most `window` bytes of `payload`.
+///
+/// A frame ends with its message. A message that fits one frame is split only by the window, as in etcd.
+fn push_turn<B: Payload>(
+    output: &mut Output<B>,
+    id: StreamId,
+    payload: &mut B,
+    window: usize,
+) -> Turn {
+    let turn_max = window.min(TURN_BYTES);
+    let mut len = 0;
+    let mut is_shared = false;
+    while len < turn_max && payload.has_remaining() {
+        if let Some(frames) = payload.take_frames(id, turn_max - len) {
+            len += frames.data_len;
+            is_shared |= output.push_frames(frames.bytes);
+        } else {
+            // Larger frames are not used even if the peer accepts them.
+            let frame_max = PAYLOAD_MAX_BYTES.min(window - len);
+            let frame_len = payload.message_remaining().min(frame_max);
+            len += frame_len;
+            is_shared |= output.push_frame_from(kind::DATA, 0, id.0, payload, frame_len);
+        }
+    }
+    Turn { len, is_shared }
 }
 
 /// Converts a length to the signed type of send windows.

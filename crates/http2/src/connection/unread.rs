@@ -5,11 +5,10 @@
 //! the windows of all streams are therefore made narrow. A reader then asks for the data that it has room for.
 //!
 //! Source: RFC 9113 sections 5.2 and 6.9.2; grpc-go v1.82.1 internal/transport/http2_server.go `handleData`.
-use bytes::Buf;
-
 use super::receive::INITIAL_WINDOW_SIZE;
 use super::{Connection, StreamId};
 use crate::frame::kind;
+use crate::payload::Payload;
 use crate::window::WINDOW_MAX_BYTES;
 
 /// Window of a stream while too much is unread, in bytes. Most requests are smaller.
@@ -18,7 +17,7 @@ const NARROW_WINDOW_BYTES: u32 = 1_024;
 /// The windows become wide again when at most this part of the connection's window is unread.
 const WIDEN_DIVISOR: usize = 4;
 
-impl<B: Buf> Connection<B> {
+impl<B: Payload> Connection<B> {
     /// Says that the reader of a stream has room for `bytes` more. While the windows are narrow because other streams are not
     /// read, the peer may then send these at once.
     pub fn expect_data(&mut self, id: StreamId, bytes: usize) {

@@ -9,7 +9,7 @@ use std::future::{Future, poll_fn};
 use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -29,7 +29,9 @@ pub(crate) use self::target::escape_target;
 use crate::client_http::{ClientHttp, plain_error};
 use crate::close_log::ClientLog;
 use crate::connection_info::ConnectionInfo;
-use crate::gateway::{ClientConnection, HttpBody, RequestBody, SharedIo, WebSocketCall};
+use crate::gateway::{
+    ClientConnection, HttpBody, RequestBody, SharedIo, WebSocketCall, encode_handshake,
+};
 use crate::gzip;
 use crate::http2::ConnectionState;
 use crate::request_budget::TOO_MANY_CALLS;
@@ -149,8 +151,8 @@ where
     linger(io, stop).await;
 }
 
-/// Answers requests with `answer` until the connection ends or switches to another protocol. If another protocol may
-/// follow, returns the bytes that were read after the last request; otherwise `None`.
+/// Answers requests with `answer` until the connection ends or switches to a websocket. In the second
+/// case, returns the bytes that were read after the last request; otherwise `None`.
 ///
 /// hyper has the connection only while a request or a response is under way. It is dropped with its buffers while the
 /// connection waits for the next request, or for the next chunk of a response such as a watch.
@@ -173,15 +175,22 @@ where
                 return None;
             }
         };
-        // Without an event to wait for, hyper has finished with the connection, possibly because of an upgrade.
-        let Some(wait) = wait else {
-            return Some(read_ahead);
-        };
-        io.unread(read_ahead);
-        if let Wait::Chunk { body, is_last } = wait {
-            write_chunks(io.clone(), body).await.ok()?;
-            if is_last {
-                return None;
+        match wait {
+            // hyper has finished with the connection.
+            None => return None,
+            Some(Wait::Upgrade(response)) => {
+                let mut io = io.clone();
+                io.write_all(&response).await.ok()?;
+                io.flush().await.ok()?;
+                return Some(read_ahead);
+            }
+            Some(Wait::Request) => io.unread(read_ahead),
+            Some(Wait::Chunk { body, is_last }) => {
+                io.unread(read_ahead);
+                write_chunks(io.clone(), body).await.ok()?;
+                if is_last {
+                    return None;
+                }
             }
         }
         if !wait_for_request(io, &mut stop).await {
@@ -236,6 +245,11 @@ where
                 Some(text) => respond(bad_request(text), false),
                 None => answer(request).await,
             };
+            if response.status() == hyper::StatusCode::SWITCHING_PROTOCOLS {
+                progress.upgrade(encode_handshake(response.headers()));
+                // hyper flushes while it waits for the response, and then loses the connection.
+                return std::future::pending().await;
+            }
             Ok::<_, Infallible>(progress.respond(response, io))
         }
     });
@@ -249,14 +263,10 @@ where
         .max_buf_size(BUFFER_MAX_BYTES)
         .max_headers(HEADERS_MAX)
         .half_close(true)
+        // Clients in C search for Go's spelling of a name, such as `X-Etcd-Index`.
+        .title_case_headers(true)
         .serve_connection(TokioIo::new(io), handler);
-    let until_wait = poll_fn(|cx| match Pin::new(&mut connection).poll(cx) {
-        Poll::Ready(ended) => Poll::Ready(ended.map(|()| None)),
-        Poll::Pending => match progress.take_wait() {
-            Some(wait) => Poll::Ready(Ok(Some(wait))),
-            None => Poll::Pending,
-        },
-    });
+    let until_wait = poll_fn(|cx| poll_hyper(&mut connection, cx, || progress.take_wait()));
     let outcome = tokio::select! {
         biased;
         outcome = until_wait => Some(outcome),
@@ -267,14 +277,28 @@ where
         None => {
             // The server stops, so hyper only finishes the request in progress.
             Pin::new(&mut connection).graceful_shutdown();
-            (&mut connection).await?;
-            None
+            poll_fn(|cx| poll_hyper(&mut connection, cx, || progress.take_upgrade())).await?
         }
     };
     Ok((connection.into_parts().read_buf, wait))
 }
 
-/// Sends the rest of a response in the chunked encoding. A line of a JSON stream becomes one chunk, even if it spans several frames,
+/// Polls hyper's connection. Ready with `None` when hyper has finished, or with the event that `take_wait` finds.
+fn poll_hyper(
+    connection: &mut (impl Future<Output = hyper::Result<()>> + Unpin),
+    cx: &mut Context<'_>,
+    take_wait: impl FnOnce() -> Option<Wait>,
+) -> Poll<hyper::Result<Option<Wait>>> {
+    match Pin::new(connection).poll(cx) {
+        Poll::Ready(ended) => Poll::Ready(ended.map(|()| None)),
+        Poll::Pending => match take_wait() {
+            Some(wait) => Poll::Ready(Ok(Some(wait))),
+            None => Poll::Pending,
+        },
+    }
+}
+
+/// Sends the rest of a response in the chunked encoding. A line of JSON becomes one chunk, even if it spans several frames,
 /// because some clients parse each chunk as a response. Any other frame is a chunk of its own.
 ///
 /// Source: RFC 9112, section 7.1.
@@ -512,7 +536,7 @@ mod tests {
             write_chunks(io, body).await.unwrap();
             let mut text = String::new();
             client.read_to_string(&mut text).await.unwrap();
-            assert!(text.contains("transfer-encoding: chunked"), "{text}");
+            assert!(text.contains("Transfer-Encoding: chunked"), "{text}");
             let end = "\r\n\r\n11\r\nseventeen bytes..\r\n0\r\n\r\n";
             assert!(text.ends_with(end), "{text}");
         }

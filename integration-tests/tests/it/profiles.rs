@@ -119,13 +119,13 @@ fn debug_level_enables_endpoints_and_bad_requests_get_reasons() {
     let secret = "--distributed-tracing-address=http://root:opensesame@127.0.0.1:1";
     let (setup, _server) = start_member(&["--log-level=debug", secret]);
     for (name, status, part) in [
-        ("", 307, "location: /debug/pprof/"),
+        ("", 307, "Location: /debug/pprof/"),
         ("/", 200, "href=\"heap?debug=1\""),
         ("/cmdline", 200, "\0--log-level=debug\0"),
         ("/symbol", 200, "num_symbols: 0"),
         ("/threadcreate?debug=1", 200, "\n1 engine\n"),
         ("/mutex", 404, "only in Go programs"),
-        ("/other", 404, "x-go-pprof: 1"),
+        ("/other", 404, "X-Go-Pprof: 1"),
         ("/heap?seconds=-1", 400, "must be a positive integer"),
         ("/profile?seconds=601", 400, "must be at most 600"),
     ] {

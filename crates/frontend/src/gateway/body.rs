@@ -126,6 +126,11 @@ impl HttpBody {
             Self::Full(_) | Self::Other(_) => None,
         }
     }
+
+    /// Returns true if the length from [`HttpBody::take_line_len`] includes a newline.
+    pub(super) fn has_newlines(&self) -> bool {
+        matches!(self, Self::Call(body) if body.has_newlines())
+    }
 }
 
 impl Body for HttpBody {

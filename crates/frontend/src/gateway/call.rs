@@ -159,8 +159,8 @@ impl CallBody {
         Ok(is_finished.then(|| std::mem::take(&mut self.text)))
     }
 
-    /// Runs the call, and returns the next part of the JSON text, or `None` at its end. For a stream, a part has at
-    /// most one line.
+    /// Runs the call, and returns the next part of the JSON text, or `None` at its end. A part is a whole line, or a
+    /// piece of a line whose length is known. The response to a unary call is one line, without a newline.
     pub(super) fn poll_text(
         &mut self,
         cx: &mut Context<'_>,
@@ -197,6 +197,11 @@ impl CallBody {
     /// Returns the length of the whole line if the last part was the first of several.
     pub(super) fn take_line_len(&mut self) -> Option<usize> {
         self.line_len.take()
+    }
+
+    /// Returns true if each line ends with a newline.
+    pub(super) fn has_newlines(&self) -> bool {
+        self.is_stream
     }
 
     /// Converts pending responses, and then the call's error, to JSON in `text`, until nothing is left or `text` must be sent.
@@ -237,13 +242,18 @@ impl CallBody {
                     self.text.push_str(LINE_END);
                 }
             }
-            // A line of several parts is sent as one HTTP chunk, whose length precedes it.
-            if self.is_stream
-                && is_first_part
-                && let Some(writer) = self.writer.clone()
-            {
-                let unwritten_len = writer.measure(source.peek(), response.events_json_len)?;
-                self.line_len = unwritten_len.map(|len| self.text.len() + len + LINE_END.len());
+            // A line of several parts is sent as one HTTP chunk or websocket frame, whose length precedes it.
+            if is_first_part && let Some(writer) = &self.writer {
+                let line_end_len = if self.is_stream { LINE_END.len() } else { 0 };
+                self.line_len = match response.json_len {
+                    Some(len) => Some(len),
+                    None => {
+                        let writer = writer.clone();
+                        let unwritten = writer.measure(source.peek(), response.events_json_len)?;
+                        let unwritten_len = unwritten.ok_or(Malformed)?;
+                        Some(self.text.len() + unwritten_len + line_end_len)
+                    }
+                };
             }
             let is_part_full = self.text.len() >= PART_BYTES;
             let needs_next_piece = self.writer.is_some() && !source.has_remaining();

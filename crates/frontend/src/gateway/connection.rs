@@ -63,6 +63,14 @@ impl<T> SharedIo<T> {
         self.0.borrow_mut().poll_fill(cx)
     }
 
+    /// Reads more bytes behind the few that were put back. Ready with false at the end of the connection.
+    pub(crate) fn poll_fill_more(&self, cx: &mut Context<'_>) -> Poll<bool>
+    where
+        T: AsyncRead + Unpin,
+    {
+        self.0.borrow_mut().poll_read_ahead(cx)
+    }
+
     /// Returns the number of bytes that were read since the last call, without those that were read ahead.
     pub(super) fn take_read_bytes(&self) -> usize {
         std::mem::take(&mut self.0.borrow_mut().read_bytes)

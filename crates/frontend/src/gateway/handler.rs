@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::{HeaderMap, Response};
-use quorate_proto::MethodDescriptor;
+use quorate_proto::{MessageDescriptor, MethodDescriptor};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
@@ -14,10 +14,10 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use super::call::{CallBody, RunningCall};
 use super::call_record::CallRecord;
 use super::metadata::{collect_metadata, timeout};
-use super::response::{error_response, ok_response};
+use super::response::{MALFORMED, error_response, ok_response};
 use super::{
     ClientConnection, HttpBody, JsonRequests, PendingResponses, RequestBody, SharedIo, WebSocket,
-    WebSocketCall, routes,
+    WebSocketCall, large_response, routes,
 };
 use crate::decoded_requests;
 use crate::http2::slow_calls;
@@ -26,7 +26,7 @@ use crate::method::{Method, MethodKind};
 use crate::request_budget::TOO_MANY_CALLS;
 use crate::send_buffer::ByteBudget;
 use crate::service_api::{LocalBoxFuture, RequestStream, ResponseSink, Service};
-use crate::status::{Code, Status};
+use crate::status::Status;
 use crate::thread_state::ThreadState;
 
 /// Time that the close frame of a websocket waits for a client that does not read.
@@ -91,10 +91,7 @@ impl<S: Service> Gateway<S> {
             Ok(Some(text)) if text.is_empty() => Response::new(HttpBody::full(text)),
             Ok(Some(text)) => ok_response(HttpBody::full(text)),
             Ok(None) => ok_response(HttpBody::Call(Box::new(call))),
-            Err(_) => {
-                let status = Status::fixed(Code::Internal, "the response is malformed");
-                error_response(&status, is_stream)
-            }
+            Err(_) => error_response(&MALFORMED, is_stream),
         }
     }
 
@@ -174,7 +171,14 @@ impl<S: Service> Gateway<S> {
         let record = CallRecord::begin(guard, method);
         let permit = client.requests().new_permit();
         let requests = JsonRequests::new(body, record.clone(), types.input, permit);
-        let handler = self.handle(&record, metadata, requests, responses.clone(), client);
+        let handler = self.handle(
+            &record,
+            metadata,
+            requests,
+            types.output,
+            responses.clone(),
+            client,
+        );
         // As with gRPC, a shutdown ends only bidirectional streams, and lets other calls finish.
         let is_endless = method.kind() == MethodKind::BidiStream;
         let stop = is_endless.then(|| self.stop.clone());
@@ -183,7 +187,8 @@ impl<S: Service> Gateway<S> {
         Ok((CallBody::new(call, responses, types.output, client), record))
     }
 
-    /// Returns the future that passes `requests` to the service and queues its responses in `responses`.
+    /// Returns the future that passes `requests` to the service and queues its responses, of the type `output`, in
+    /// `responses`.
     ///
     /// For a unary call, the future also records the result, reports the call if it was slow, and queues a large
     /// response piece by piece as the client reads it.
@@ -192,6 +197,7 @@ impl<S: Service> Gateway<S> {
         record: &Rc<CallRecord>,
         metadata: Metadata,
         mut requests: JsonRequests,
+        output: &'static MessageDescriptor,
         responses: Rc<PendingResponses>,
         client: &ClientConnection,
     ) -> LocalBoxFuture<Result<(), Status>> {
@@ -232,12 +238,18 @@ impl<S: Service> Gateway<S> {
                 );
             }
             let mut message = result?.check_size()?;
-            let pieces = message.take_remainder().map(|remainder| remainder.start());
-            responses.send(message, &unsent)?;
-            if let Some(mut pieces) = pieces {
-                while let Some(piece) = poll_fn(|cx| pieces.poll_next(cx, &unsent)).await? {
-                    responses.send(piece, &unsent)?;
-                }
+            let Some(remainder) = message.take_remainder() else {
+                return responses.send(message, &unsent);
+            };
+            // The box keeps the futures of all other calls small.
+            let measure = large_response::json_len(output, &message, &*remainder);
+            let json_len = Box::pin(measure).await?;
+            let mut pieces = remainder.start();
+            // From here on only the read pins the revision, so it can release it if the client stalls.
+            drop(remainder);
+            responses.send_with_len(message, Some(json_len), &unsent)?;
+            while let Some(piece) = poll_fn(|cx| pieces.poll_next(cx, &unsent)).await? {
+                responses.send(piece, &unsent)?;
             }
             Ok(())
         })

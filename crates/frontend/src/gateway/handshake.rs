@@ -55,8 +55,6 @@ pub(crate) fn accept_websocket(path: &str, head: &Parts) -> Response<HttpBody> {
     let mut response = Response::new(HttpBody::full(""));
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     let headers = response.headers_mut();
-    headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
-    headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
     headers.insert(SEC_WEBSOCKET_ACCEPT, accept);
     // A browser can send its token as the subprotocols `Bearer, <token>`, and expects the server to select one of them.
     if protocols(&head.headers).starts_with("Bearer") {
@@ -73,6 +71,22 @@ pub(crate) fn accept_websocket(path: &str, head: &Parts) -> Response<HttpBody> {
         headers: call_headers,
     });
     response
+}
+
+/// Returns the bytes of the response that accepts a websocket. `headers` are those from [`accept_websocket`].
+///
+/// etcd writes this response by hand, and spells `WebSocket` in its names as hyper cannot.
+pub(crate) fn encode_handshake(headers: &HeaderMap) -> Vec<u8> {
+    let mut bytes =
+        b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
+            .to_vec();
+    for name in ["Sec-WebSocket-Accept", "Sec-WebSocket-Protocol"] {
+        if let Some(value) = headers.get(name) {
+            bytes.extend([name.as_bytes(), b": ", value.as_bytes(), b"\r\n"].concat());
+        }
+    }
+    bytes.extend(b"\r\n");
+    bytes
 }
 
 /// Returns the error response to a failed handshake, which names the supported websocket version.

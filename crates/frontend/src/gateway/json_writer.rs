@@ -103,6 +103,16 @@ impl JsonWriter {
         mut source: impl Buf,
         events_json_len: Option<NonZeroUsize>,
     ) -> Result<Option<usize>, Malformed> {
+        let (len, is_complete) = self.skip(&mut source)?;
+        if is_complete {
+            return Ok(Some(len));
+        }
+        Ok(events_json_len.map(|events| len + EVENTS_FRAME.len() + events.get()))
+    }
+
+    /// Passes over `source`, or over the rest of the message if that is shorter. Returns the length of the text that
+    /// [`JsonWriter::write`] would have appended, and whether the object is complete.
+    pub(super) fn skip(&mut self, source: &mut impl Buf) -> Result<(usize, bool), Malformed> {
         let mut len = 0;
         let mut text = String::new();
         loop {
@@ -114,15 +124,12 @@ impl JsonWriter {
             }
             text.clear();
             // With a limit of one byte, `write` stops before it encodes a bytes value.
-            let is_complete = self.write(&mut source, &mut text, 1)?;
-            if is_complete {
-                return Ok(Some(len + text.len()));
-            }
-            let has_source_ended = text.is_empty();
-            if has_source_ended {
-                return Ok(events_json_len.map(|events| len + EVENTS_FRAME.len() + events.get()));
-            }
+            let is_complete = self.write(source, &mut text, 1)?;
             len += text.len();
+            let has_source_ended = text.is_empty();
+            if is_complete || has_source_ended {
+                return Ok((len, is_complete));
+            }
         }
     }
 

@@ -28,6 +28,8 @@ pub(super) struct PendingResponse {
     pub(super) bytes: SendBuf,
     /// See [`Message::with_events_json_len`].
     pub(super) events_json_len: Option<NonZeroUsize>,
+    /// In the first piece of a unary response: the length of the whole response as JSON.
+    pub(super) json_len: Option<usize>,
 }
 
 impl PendingResponses {
@@ -47,6 +49,16 @@ impl PendingResponses {
     ///
     /// [`Status::CONTEXT_CANCELED`] if the call is over.
     pub(crate) fn send(&self, message: Message, budget: &Rc<ByteBudget>) -> Result<(), Status> {
+        self.send_with_len(message, None, budget)
+    }
+
+    /// Does the same as [`PendingResponses::send`], and announces the length of a response whose other pieces follow.
+    pub(super) fn send_with_len(
+        &self,
+        message: Message,
+        json_len: Option<usize>,
+        budget: &Rc<ByteBudget>,
+    ) -> Result<(), Status> {
         if self.is_closed.get() {
             return Err(Status::CONTEXT_CANCELED);
         }
@@ -54,6 +66,7 @@ impl PendingResponses {
             .sent(self.method, message.count(), message.body_len());
         self.queue.borrow_mut().push_back(PendingResponse {
             events_json_len: message.events_json_len(),
+            json_len,
             bytes: SendBuf::new(message, budget),
         });
         if let Some(reader) = self.reader.take() {

@@ -8,6 +8,9 @@ use crate::status::{Code, Status};
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
+/// Error for a response that cannot be converted to JSON.
+pub(super) const MALFORMED: Status = Status::fixed(Code::Internal, "the response is malformed");
+
 /// Header field that etcd copies from the gRPC response.
 const GRPC_CONTENT_TYPE: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
 

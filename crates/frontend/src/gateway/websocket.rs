@@ -1,23 +1,26 @@
 //! A call over a websocket. The client's messages are the body of the request, and each line of the response is a
 //! message.
+mod library_io;
+
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf as _, Bytes};
 use futures_util::{SinkExt as _, StreamExt as _};
 use http_body_util::BodyExt as _;
 use hyper::body::{Body, Frame as BodyFrame};
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 use tokio_tungstenite::WebSocketStream;
-use tokio_tungstenite::tungstenite::protocol::frame::Frame;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
+use tokio_tungstenite::tungstenite::protocol::frame::{Frame, FrameHeader};
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error, Message};
 
+use self::library_io::LibraryIo;
 use super::body::BodyError;
 use super::{HttpBody, JSON_BYTES_PER_BYTE, RequestBody, SharedIo};
 use crate::options::Options;
@@ -26,14 +29,14 @@ use crate::request_budget::{RequestPermit, RequestQuota};
 /// Size of a read, in bytes.
 const READ_BYTES: usize = 4 * 1024;
 
-/// Size from which on a line is sent in several frames, in bytes. A frame has less than twice as many.
-const FRAME_BYTES: usize = 64 * 1024;
-
-/// Size from which on frames are written although more follow, in bytes.
+/// Size from which on frames are written although more follow, in bytes. Longer frames are not buffered.
 const WRITE_BYTES: usize = 16 * 1024;
 
 /// Maximum size of the frames that wait for the socket, in bytes. Only the answers to a flood of pings reach it.
-const UNWRITTEN_MAX_BYTES: usize = 4 * FRAME_BYTES;
+const UNWRITTEN_MAX_BYTES: usize = 16 * WRITE_BYTES;
+
+/// Type of the frames that carry responses.
+const TEXT: OpCode = OpCode::Data(Data::Text);
 
 /// Size of the header of a client's ping or pong, in bytes.
 const CONTROL_HEADER_BYTES: usize = 6;
@@ -41,8 +44,10 @@ const CONTROL_HEADER_BYTES: usize = 6;
 /// Server side of a websocket.
 pub(crate) struct WebSocket<T> {
     /// Shared by the reading and the writing half of one task. Never borrowed over an `await`.
-    socket: RefCell<WebSocketStream<SharedIo<T>>>,
+    socket: RefCell<WebSocketStream<LibraryIo<T>>>,
     io: SharedIo<T>,
+    /// True while a long frame is written only in part. No other frame can be sent then.
+    is_frame_open: Rc<Cell<bool>>,
     quota: Rc<RequestQuota>,
     message_max_bytes: usize,
     has_received: Cell<bool>,
@@ -86,8 +91,9 @@ impl<T: AsyncRead + AsyncWrite + Unpin> WebSocket<T> {
             .max_frame_size(Some(message_max));
         // The bytes of the handshake do not count towards the first message.
         io.take_read_bytes();
+        let is_frame_open = Rc::new(Cell::new(false));
         let socket = WebSocketStream::from_partially_read(
-            io.clone(),
+            LibraryIo::new(io.clone(), is_frame_open.clone()),
             read_ahead,
             Role::Server,
             Some(config),
@@ -95,6 +101,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> WebSocket<T> {
         Self {
             socket: RefCell::new(socket.await),
             io,
+            is_frame_open,
             quota,
             message_max_bytes: message_max,
             has_received: Cell::new(false),
@@ -125,7 +132,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> WebSocket<T> {
         self.has_received.get()
     }
 
-    /// Sends a close frame with `code`, or answers the client's close frame.
+    /// Sends a close frame with `code`, or answers the client's close frame. Sends nothing after an incomplete frame.
     ///
     /// Differs from etcd: etcd closes the connection without that frame, which clients report as an error.
     ///
@@ -133,6 +140,9 @@ impl<T: AsyncRead + AsyncWrite + Unpin> WebSocket<T> {
     ///
     /// Safe, if the connection is closed afterwards.
     pub(crate) async fn close(&self, code: CloseCode) {
+        if self.is_frame_open.get() {
+            return;
+        }
         let reason = "".into();
         // Errors mean that the client has closed the websocket, or is gone.
         let _ = self
@@ -199,23 +209,60 @@ impl<T: AsyncRead + AsyncWrite + Unpin> WebSocket<T> {
         Poll::Ready(next.map_err(|error| close_code(&error)))
     }
 
-    /// Sends each line of a body as a text message, as fast as the client reads them.
+    /// Sends each line of a body as a text message of one frame, as fast as the client reads them. Some clients, such as
+    /// Vitastor's, take each frame for a message.
     async fn write(&self, mut body: HttpBody) -> Result<(), BodyError> {
-        let mut line = Line::default();
         while let Some(part) = self.next_part(&mut body).await? {
-            for chunk in part.chunks(FRAME_BYTES) {
-                for piece in chunk.split_inclusive(|byte| *byte == b'\n') {
-                    if let Some(frame) = line.push(piece) {
-                        self.send(Message::Frame(frame)).await?;
-                    }
-                }
+            let len = match body.take_line_len() {
+                Some(line_len) => line_len - usize::from(body.has_newlines()),
+                None => part.strip_suffix(b"\n").unwrap_or(&part).len(),
+            };
+            if len <= WRITE_BYTES && len <= part.len() {
+                let frame = Frame::message(part.slice(..len), TEXT, true);
+                self.send(Message::Frame(frame)).await?;
+            } else {
+                // The box keeps the task of an idle websocket small.
+                Box::pin(self.write_long_frame(len, part, &mut body)).await?;
             }
         }
-        // The body may end without a newline.
-        if let Some(frame) = line.push(b"\n") {
-            self.send(Message::Frame(frame)).await?;
-        }
         self.flush().await
+    }
+
+    /// Sends a frame with `len` bytes of text: `part`, and the following parts of `body`. It bypasses the library, which
+    /// would need the whole frame in memory.
+    async fn write_long_frame(
+        &self,
+        len: usize,
+        mut part: Bytes,
+        body: &mut HttpBody,
+    ) -> Result<(), BodyError> {
+        let header = FrameHeader {
+            is_final: true,
+            opcode: TEXT,
+            ..FrameHeader::default()
+        };
+        let mut header_bytes = Vec::new();
+        header
+            .format(len as u64, &mut header_bytes)
+            .map_err(|_| BodyError)?;
+        self.flush().await?;
+        self.is_frame_open.set(true);
+        let mut io = self.io.clone();
+        let mut unwritten_header = &header_bytes[..];
+        let mut left = len;
+        loop {
+            // The newline is not sent. It comes in one part with the last byte of the text.
+            part.truncate(left);
+            left -= part.len();
+            let mut bytes = (&mut unwritten_header).chain(part);
+            io.write_all_buf(&mut bytes).await.map_err(|_| BodyError)?;
+            if left == 0 {
+                self.is_frame_open.set(false);
+                return Ok(());
+            }
+            let frame = body.frame().await.ok_or(BodyError)??;
+            part = frame.into_data().map_err(|_| BodyError)?;
+        }
     }
 
     /// Returns the next data of a body, or `None` at its end. Flushes the websocket before it waits for data.
@@ -254,38 +301,6 @@ fn close_code(error: &Error) -> CloseCode {
         Error::Capacity(_) => CloseCode::Size,
         Error::Utf8(_) => CloseCode::Invalid,
         _ => CloseCode::Protocol,
-    }
-}
-
-/// Part of a line that was not sent yet.
-#[derive(Default)]
-struct Line {
-    text: BytesMut,
-    /// True if a frame with the beginning of the line was sent.
-    is_begun: bool,
-}
-
-impl Line {
-    /// Appends `piece`, which may contain a newline only as its last byte. Returns a frame with the buffered text if
-    /// the line is complete or has reached `FRAME_BYTES`. Empty lines produce no frame.
-    fn push(&mut self, piece: &[u8]) -> Option<Frame> {
-        let without_newline = piece.strip_suffix(b"\n");
-        let is_final = without_newline.is_some();
-        self.text
-            .extend_from_slice(without_newline.unwrap_or(piece));
-        let is_line_empty = self.text.is_empty() && !self.is_begun;
-        let is_frame_due = is_final || self.text.len() >= FRAME_BYTES;
-        if is_line_empty || !is_frame_due {
-            return None;
-        }
-        let kind = if self.is_begun {
-            Data::Continue
-        } else {
-            Data::Text
-        };
-        self.is_begun = !is_final;
-        let text = std::mem::take(&mut self.text).freeze();
-        Some(Frame::message(text, OpCode::Data(kind), is_final))
     }
 }
 

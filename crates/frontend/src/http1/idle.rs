@@ -23,6 +23,8 @@ pub(super) enum Wait {
     Request,
     /// The next chunk of a response. The connection ends after the response if `is_last` is true.
     Chunk { body: HttpBody, is_last: bool },
+    /// The switch to a websocket. These bytes of its response are still to be written.
+    Upgrade(Vec<u8>),
 }
 
 /// Stage of the newest response.
@@ -59,6 +61,8 @@ pub(super) struct Progress {
     is_last: Cell<bool>,
     /// Body of the response. It is kept here, so that `take_wait` can take it away from hyper.
     body: RefCell<Option<HttpBody>>,
+    /// Response that accepts a websocket. hyper never gets it.
+    upgrade: Cell<Option<Vec<u8>>>,
 }
 
 impl Progress {
@@ -110,9 +114,26 @@ impl Progress {
         })
     }
 
+    /// Records the response that ends hyper's use of the connection.
+    pub(super) fn upgrade(&self, response: Vec<u8>) {
+        self.upgrade.set(Some(response));
+        self.is_flushed.set(false);
+    }
+
+    /// Returns [`Wait::Upgrade`] if a websocket is accepted, and hyper has written all earlier responses.
+    pub(super) fn take_upgrade(&self) -> Option<Wait> {
+        if !self.is_flushed.get() {
+            return None;
+        }
+        self.upgrade.take().map(Wait::Upgrade)
+    }
+
     /// Returns the event that the connection waits for, or `None` while hyper is still needed. After an event is
     /// returned, hyper must not be polled again.
     pub(super) fn take_wait(&self) -> Option<Wait> {
+        if let Some(upgrade) = self.take_upgrade() {
+            return Some(upgrade);
+        }
         if !self.is_request_read.get() || !self.is_flushed.get() {
             return None;
         }

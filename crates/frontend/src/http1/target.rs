@@ -1,4 +1,5 @@
-//! Escapes the characters of a request's target that Go's server takes and hyper does not, such as JSON quotes in a v2 query.
+//! Rewrites the requests that Go's server takes and hyper does not. It escapes characters of the target, such as JSON quotes in
+//! a v2 query, and joins the lines of a folded header field.
 //!
 //! hyper responds to such a request by itself, so the bytes must change before it reads them. A read therefore ends with
 //! the header of a request, and hyper's own verdict on that header says how long the body is.
@@ -52,13 +53,16 @@ impl Position {
         }
     }
 
-    /// Advances the position over `bytes`, and stops early after the end of a header or before a byte that needs an
-    /// escape. Returns the number of bytes passed.
+    /// Advances the position over `bytes`, and stops early after the end of a header, before a byte that needs an
+    /// escape, or before a line end that is or may be a fold. Returns the number of bytes passed.
     fn advance(&mut self, bytes: &[u8]) -> usize {
         let mut at = 0;
         while let Some(&byte) = bytes.get(at) {
             match *self {
                 Self::Target if needs_escape(byte) => return at,
+                Self::Fields {
+                    is_line_empty: false,
+                } if after_line_end(&bytes[at..]).is_some_and(may_continue_field) => return at,
                 Self::Fields {
                     is_line_empty: true,
                 } if byte == b'\n' => {
@@ -126,6 +130,43 @@ impl Position {
     }
 }
 
+/// Returns the bytes after the line end that `bytes` begin with, or `None` if they begin with none. The line end may be
+/// incomplete.
+fn after_line_end(bytes: &[u8]) -> Option<&[u8]> {
+    match bytes {
+        [b'\r', b'\n', rest @ ..] | [b'\n', rest @ ..] => Some(rest),
+        [b'\r'] => Some(&[]),
+        _ => None,
+    }
+}
+
+/// Returns true if a line continues the field before it, or if too little of it is known to tell.
+///
+/// Source: RFC 9112, section 5.2; Go 1.26 net/textproto/reader.go `readContinuedLineSlice`.
+fn may_continue_field(line: &[u8]) -> bool {
+    line.first().is_none_or(is_blank)
+}
+
+fn is_blank(byte: &u8) -> bool {
+    matches!(byte, b' ' | b'\t')
+}
+
+/// Returns the bytes at which [`Position::advance`] has stopped, with their beginning in a form that hyper accepts.
+fn rewrite(position: Position, bytes: &[u8]) -> Vec<u8> {
+    match (position, after_line_end(bytes)) {
+        (Position::Target, _) => {
+            let target_len = bytes.iter().take_while(|byte| **byte > b' ').count();
+            let (target, after_target) = bytes.split_at(target_len);
+            [&escape_target(target), after_target].concat()
+        }
+        (Position::Fields { .. }, Some(line)) if !line.is_empty() => {
+            let indent = line.iter().take_while(|byte| is_blank(byte)).count();
+            [b" ", &line[indent..]].concat()
+        }
+        _ => bytes.to_vec(),
+    }
+}
+
 /// Returns true for the bytes that hyper rejects in a path or a query, and for `#`, at which it would cut the target.
 ///
 /// Source: Go 1.26 net/url/url.go `ParseRequestURI`, which rejects only control characters and knows no fragment.
@@ -148,8 +189,8 @@ pub(crate) fn escape_target(target: &[u8]) -> Cow<'_, [u8]> {
     Cow::Owned(escaped)
 }
 
-/// Reads from a connection, percent-encodes the bytes of request targets that hyper would not accept, and advances
-/// `position`. A read never extends beyond the end of a header.
+/// Reads from a connection, rewrites the bytes that hyper would not accept, and advances `position`. A read never extends
+/// beyond the end of a header.
 pub(super) fn poll_read<T: AsyncRead + Unpin>(
     io: &mut SharedIo<T>,
     position: &Cell<Position>,
@@ -167,17 +208,20 @@ pub(super) fn poll_read<T: AsyncRead + Unpin>(
         if held_back.is_empty() {
             return Poll::Ready(Ok(()));
         }
-        // These bytes go back to the connection for the next read. If they begin inside a target, its rest is escaped
-        // first.
-        let target_len = match next {
-            Position::Target => held_back.iter().take_while(|byte| **byte > b' ').count(),
-            _ => 0,
-        };
-        let (target, after_target) = held_back.split_at(target_len);
-        io.unread([&escape_target(target), after_target].concat().into());
+        let needs_next_byte = after_line_end(held_back).is_some_and(<[u8]>::is_empty);
+        if needs_next_byte && passed_len == 0 && buf.remaining() == 0 {
+            // The header has reached its size limit, which leaves no room for a fold.
+            position.set(held_back.iter().copied().fold(next, Position::after));
+            return Poll::Ready(Ok(()));
+        }
+        // These bytes go back to the connection for the next read.
+        io.unread(rewrite(next, held_back).into());
         buf.set_filled(start + passed_len);
         // An empty read would mean the end of the connection.
         if passed_len > 0 {
+            return Poll::Ready(Ok(()));
+        }
+        if needs_next_byte && !ready!(io.poll_fill_more(cx)) {
             return Poll::Ready(Ok(()));
         }
     }
@@ -224,6 +268,20 @@ mod tests {
         for capacity in (1..80).chain([4096]) {
             let seen = received(sent.concat().as_bytes(), capacity).await;
             assert_eq!(seen, expected, "{capacity}");
+        }
+    }
+
+    #[tokio::test]
+    async fn folded_fields_are_joined_and_no_body_is() {
+        let sent = [
+            "PUT /1 HTTP/1.1\r\nhost: x\r\na: b\r\n c\r\n \r\n\td\r\ncontent-length:\r\n\t 5\r\n\r\na\r\n b",
+            "PUT /2 HTTP/1.1\nhost:\n x\ncontent-length:\n 2\n\n\n ",
+            // As in Go, the first field cannot continue the request line.
+            "GET /3 HTTP/1.1\r\n host: x\r\n\r\n",
+        ];
+        for capacity in (1..40).chain([4096]) {
+            let seen = received(sent.concat().as_bytes(), capacity).await;
+            assert_eq!(seen, ["/1 a\r\n b", "/2 \n "], "{capacity}");
         }
     }
 }

@@ -321,12 +321,12 @@ fn origins_hosts_and_the_gateway_can_be_restricted() {
         };
         let allowed = request("/v3/kv/range", "localhost:1", "http://a:1").await;
         assert!(
-            allowed.contains("access-control-allow-origin: http://a:1\r\n"),
+            allowed.contains("Access-Control-Allow-Origin: http://a:1\r\n"),
             "{allowed}"
         );
-        assert!(allowed.contains("content-length: 0\r\n"), "{allowed}");
+        assert!(allowed.contains("Content-Length: 0\r\n"), "{allowed}");
         let other = request("/v3/kv/range", "localhost", "http://b:1").await;
-        assert!(other.starts_with("HTTP/1.1 200 OK\r\n") && !other.contains("access-control"));
+        assert!(other.starts_with("HTTP/1.1 200 OK\r\n") && !other.contains("Access-Control"));
         let misdirected = request("/health", "evil", "http://a:1").await;
         assert!(misdirected.starts_with("HTTP/1.1 421 "), "{misdirected}");
         let plain = request("/v3/kv/range", "localhost", "").await;

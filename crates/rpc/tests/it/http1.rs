@@ -48,7 +48,7 @@ async fn exchange(socket: &mut TcpStream, request: &str) -> String {
         };
         let len: usize = head
             .lines()
-            .find_map(|l| l.strip_prefix("content-length: "))
+            .find_map(|l| l.strip_prefix("Content-Length: "))
             .unwrap()
             .parse()
             .unwrap();

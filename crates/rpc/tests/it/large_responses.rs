@@ -2,11 +2,9 @@
 use prost::Message as _;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
-use test_kit::http1::Request;
-use tokio::io::AsyncWriteExt as _;
+use test_kit::http1::{Connection, Request};
 
 use crate::echo_server::{begin, collect, framed, open, run};
-use crate::http1::response;
 use crate::kv::op;
 use crate::member::{Client, TestMember};
 
@@ -15,10 +13,10 @@ const COMPACT: &str = "/etcdserverpb.KV/Compact";
 const DELETE: &str = "/etcdserverpb.KV/DeleteRange";
 
 /// Number of keys in a filled member, and length of each value.
-const KEYS: usize = 8;
-const VALUE_BYTES: usize = 1_000_000;
+pub(crate) const KEYS: usize = 8;
+pub(crate) const VALUE_BYTES: usize = 1_000_000;
 
-async fn fill(client: &Client) {
+pub(crate) async fn fill(client: &Client) {
     let value = "v".repeat(VALUE_BYTES);
     for n in 0..KEYS {
         client.put(&format!("large/{n}"), &value).await.unwrap();
@@ -49,7 +47,13 @@ fn put_small() -> Option<pb::RequestOp> {
 }
 
 /// Number of ranges in a transaction whose response is too large to be kept in memory.
-const TIMES_IN_PIECES: usize = 9;
+pub(crate) const TIMES_IN_PIECES: usize = 9;
+
+/// Returns such a transaction as JSON.
+pub(crate) fn txn_in_pieces() -> String {
+    let range = r#"{"request_range":{"key":"bGFyZ2Uv","range_end":"bGFyZ2Uw"}}"#;
+    format!(r#"{{"success":[{}]}}"#, [range; TIMES_IN_PIECES].join(","))
+}
 
 #[test]
 fn response_beyond_the_limit_of_grpc_is_rejected() {
@@ -118,21 +122,18 @@ fn count_at(revision: i64) -> pb::TxnRequest {
 }
 
 #[test]
-fn gateway_converts_a_response_in_pieces() {
+fn gateway_converts_a_response_in_pieces_to_one_chunk() {
     let member = TestMember::start();
     run(async {
         fill(&member.client().await).await;
-        let range = r#"{"request_range":{"key":"bGFyZ2Uv","range_end":"bGFyZ2Uw"}}"#;
-        let body = format!(r#"{{"success":[{}]}}"#, [range; TIMES_IN_PIECES].join(","));
-        let mut socket = tokio::net::TcpStream::connect(member.addr).await.unwrap();
-        let request = Request::new("POST /v3/kv/txn")
-            .body(body)
-            .encode_as("HTTP/1.0");
-        socket.write_all(request.as_bytes()).await.unwrap();
-        let text = response(socket).await;
+        let mut connection = Connection::open(&member.addr.to_string()).unwrap();
+        let request = Request::new("POST /v3/kv/txn").body(txn_in_pieces());
+        connection.begin(&request).unwrap();
+        let text = String::from_utf8(connection.next_chunk().unwrap().unwrap()).unwrap();
+        assert!(connection.next_chunk().unwrap().is_none());
         // Values are removed first, since they take long to parse.
         let value = format!("{}dg==", "dnZ2".repeat(VALUE_BYTES / 3));
-        let mut rest = text.split_once("\r\n\r\n").unwrap().1;
+        let mut rest = &text[..];
         let mut json = String::new();
         while let Some((before, after)) = rest.split_once(r#""value":""#) {
             json += &format!(r#"{before}"value":""#);

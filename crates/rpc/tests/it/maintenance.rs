@@ -286,8 +286,8 @@ fn http_endpoints_respond_as_in_etcd() {
         let elsewhere = get("/a/..//version").await;
         assert!(
             elsewhere.starts_with("HTTP/1.1 307 Temporary Redirect\r\n")
-                && elsewhere.contains("location: /version\r\n")
-                && elsewhere.contains("access-control-allow-origin: *\r\n"),
+                && elsewhere.contains("Location: /version\r\n")
+                && elsewhere.contains("Access-Control-Allow-Origin: *\r\n"),
             "{elsewhere}"
         );
     });
@@ -319,7 +319,7 @@ fn metrics_are_served_and_post_to_health_is_rejected() {
             "{refused}"
         );
         assert!(
-            refused.contains("allow: GET\r\n") && refused.ends_with("Method Not Allowed\n"),
+            refused.contains("Allow: GET\r\n") && refused.ends_with("Method Not Allowed\n"),
             "{refused}"
         );
     });

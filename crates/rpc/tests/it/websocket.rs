@@ -15,7 +15,9 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use crate::auth::enable;
 use crate::echo_server::{TestServer, run};
 use crate::gateway::wait_for_watchers;
+use crate::large_responses::{KEYS, TIMES_IN_PIECES, VALUE_BYTES, fill, txn_in_pieces};
 use crate::member::TestMember;
+use crate::watch::delete_range;
 
 struct Socket {
     stream: WebSocketStream<TcpStream>,
@@ -65,6 +67,24 @@ impl Socket {
         self.json().await
     }
 
+    /// Reads the header of a frame past the library. Returns its first byte and its length.
+    async fn frame_header(&mut self) -> (u8, usize) {
+        let socket = self.stream.get_mut();
+        let first = socket.read_u8().await.unwrap();
+        let len = match socket.read_u8().await.unwrap() {
+            126 => socket.read_u16().await.unwrap().into(),
+            127 => socket.read_u64().await.unwrap(),
+            len => len.into(),
+        };
+        (first, len.try_into().unwrap())
+    }
+
+    async fn payload(&mut self, len: usize) -> Vec<u8> {
+        let mut bytes = vec![0; len];
+        self.stream.get_mut().read_exact(&mut bytes).await.unwrap();
+        bytes
+    }
+
     async fn close_code(&mut self) -> CloseCode {
         match self.next().await {
             Message::Close(Some(frame)) => frame.code,
@@ -72,6 +92,10 @@ impl Socket {
         }
     }
 }
+
+/// First bytes of a frame with a whole text message, and of a pong.
+const WHOLE_TEXT: u8 = 0x81;
+const PONG: u8 = 0x8a;
 
 const WATCH_A: &str = r#"{"create_request":{"key":"YQ=="}}"#;
 
@@ -105,6 +129,44 @@ fn watch_gets_requests_and_pings_and_ends_with_its_websocket() {
         wait_for_watchers(member.addr, "1").await;
         drop(socket);
         wait_for_watchers(member.addr, "0").await;
+    });
+}
+
+#[test]
+fn event_in_pieces_is_one_frame_and_pongs_wait_for_its_end() {
+    let member = TestMember::start();
+    run(async {
+        let client = member.client().await;
+        fill(&client).await;
+        let mut socket = Socket::open(member.addr, "/v3/watch").await;
+        let create = r#"{"create_request":{"key":"bA==","range_end":"bQ==","prev_kv":true}}"#;
+        socket.ask(create).await;
+        delete_range(&client, "l", "m").await;
+        let (first, len) = socket.frame_header().await;
+        assert_eq!(first, WHOLE_TEXT);
+        // The sockets cannot hold the frame, so this arrives in the middle of it.
+        socket.stream.send(Message::Ping("x".into())).await.unwrap();
+        let event: Value = serde_json::from_slice(&socket.payload(len).await).unwrap();
+        assert_eq!(event["result"]["events"].as_array().unwrap().len(), KEYS);
+        assert_eq!(socket.frame_header().await, (PONG, 1));
+        assert_eq!(socket.payload(1).await, b"x");
+        assert_eq!(socket.ask(WATCH_A).await["result"]["created"], true);
+    });
+}
+
+#[test]
+fn unary_response_in_pieces_is_one_frame() {
+    let member = TestMember::start();
+    run(async {
+        fill(&member.client().await).await;
+        let mut socket = Socket::open(member.addr, "/v3/kv/txn").await;
+        let request = Message::text(txn_in_pieces());
+        socket.stream.send(request).await.unwrap();
+        let (first, len) = socket.frame_header().await;
+        assert_eq!(first, WHOLE_TEXT);
+        assert!(len > TIMES_IN_PIECES * KEYS * VALUE_BYTES);
+        assert!(socket.payload(len).await.ends_with(br#""count":"8"}}]}"#));
+        assert_eq!(socket.close_code().await, CloseCode::Normal);
     });
 }
 
@@ -152,7 +214,7 @@ fn token_is_taken_from_the_protocols_or_a_cookie() {
         ] {
             let more = format!("{field}\r\n\r\n");
             let mut socket = Socket::open_with(member.addr, "/v3/watch", more.as_bytes()).await;
-            let has_protocol = socket.head.contains("sec-websocket-protocol: Bearer\r\n");
+            let has_protocol = socket.head.contains("Sec-WebSocket-Protocol: Bearer\r\n");
             assert_eq!(has_protocol, field.contains("Bearer"));
             let created = socket.ask(WATCH_A).await;
             let reason = created["result"]["cancel_reason"].as_str();

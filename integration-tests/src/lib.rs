@@ -12,6 +12,7 @@ mod crash;
 mod ctl;
 mod dynamic_api;
 mod failure;
+pub mod framing;
 mod history;
 pub mod inspect;
 mod interrupt;

@@ -19,6 +19,7 @@ mod embedded;
 mod encodings;
 mod fault_catalogue;
 mod firewalls;
+mod framing;
 mod healing;
 mod host_features;
 mod insight;

@@ -120,6 +120,11 @@ impl Player<'_> {
         0..self.scenario.members
     }
 
+    /// Returns true if clients need neither TLS nor a login.
+    pub(super) fn is_plain(&self) -> bool {
+        !self.scenario.has_tls && !self.scenario.has_auth
+    }
+
     pub(super) fn client(&self, place: Place) -> Outcome<Client> {
         self.cluster.endpoints()[place].direct_client()
     }
@@ -247,7 +252,7 @@ impl Player<'_> {
     fn routes(&self) -> Vec<Route> {
         let mut routes = Vec::from_iter(self.places().map(Route::Endpoint));
         routes.extend([Route::FirstReachable, Route::RoundRobin, Route::Balancer]);
-        routes.extend((!self.scenario.has_tls && !self.scenario.has_auth).then_some(Route::Json));
+        routes.extend(self.is_plain().then_some(Route::Json));
         routes
     }
 

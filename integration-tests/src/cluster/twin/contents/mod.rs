@@ -2,6 +2,7 @@
 //!
 //! Nothing else writes meanwhile, so both servers have the same revisions.
 
+mod frames;
 mod requests;
 mod watchers;
 
@@ -56,6 +57,9 @@ pub(super) fn run(player: &mut Player<'_>, seed: u64, actions: u64) -> Outcome<C
     };
     LEASES.into_iter().try_for_each(|id| session.grant(id))?;
     AREAS.into_iter().try_for_each(|area| session.fill(area))?;
+    if session.player.is_plain() {
+        frames::compare(&mut session)?;
+    }
     session.open_stream()?;
     for _ in 0..actions {
         session.player.sleep(Duration::ZERO)?;

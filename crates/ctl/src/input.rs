@@ -17,6 +17,8 @@ pub(crate) struct Line {
     /// Position in the text, from 1.
     pub(crate) number: usize,
     pub(crate) text: Vec<u8>,
+    /// False if the input has ended before the line feed. The line may be truncated then.
+    pub(crate) is_complete: bool,
 }
 
 impl Line {
@@ -36,14 +38,25 @@ impl Line {
 /// Lines of a text. An error is the last item.
 pub(crate) type Lines = mpsc::Receiver<io::Result<Line>>;
 
-/// Reads lines on another thread, so that connections are served meanwhile. The end of the input ends the last line.
+/// Reads lines on another thread, so that connections are served meanwhile.
 pub(crate) fn lines(input: impl io::Read + Send + 'static) -> Lines {
     let (sender, lines) = mpsc::channel(LINES_MAX);
     std::thread::spawn(move || {
         let send_all = || {
-            for (text, number) in as_utf8(input)?.split(b'\n').zip(1..) {
-                let text = without_mark(text?);
-                if sender.blocking_send(Ok(Line { number, text })).is_err() {
+            let mut input = as_utf8(input)?;
+            for number in 1.. {
+                let mut text = Vec::new();
+                if input.read_until(b'\n', &mut text)? == 0 {
+                    break;
+                }
+                let is_complete = text.pop_if(|last| *last == b'\n').is_some();
+                let line = Line {
+                    number,
+                    text: without_mark(text),
+                    is_complete,
+                };
+                // A terminal would wait for more after the end of its input.
+                if sender.blocking_send(Ok(line)).is_err() || !is_complete {
                     break;
                 }
             }

@@ -1,6 +1,6 @@
 //! Command `txn`: runs a transaction that is read line by line.
 //!
-//! Differs from etcd: text that etcdctl drops is an error, and the end of a file ends the transaction.
+//! Differs from etcd: text that etcdctl drops is an error.
 
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
@@ -75,7 +75,7 @@ struct Reader {
     /// Number of the last line that was read.
     number: usize,
     has_prompts: bool,
-    /// True for a terminal. The end of its input cancels the transaction.
+    /// True for a terminal.
     is_typed: bool,
 }
 
@@ -143,12 +143,12 @@ impl Reader {
         Ok(())
     }
 
-    /// Returns the next line, or `None` at the end of the section. The end of the input also ends a section, but is an error
-    /// on a terminal or before the first line.
+    /// Returns the next line, or `None` at the end of the section. Fails at the end of the input, since a truncated
+    /// transaction may do what the whole one would not.
     async fn next_in_section(&mut self) -> Outcome<Option<Line>> {
         match self.next().await? {
-            None if self.is_typed || self.number == 0 => Err(Failure::invalid_input("EOF")),
-            line => Ok(line.filter(|line| !line.text.is_empty())),
+            Some(line) if line.is_complete => Ok(Some(line).filter(|line| !line.text.is_empty())),
+            _ => Err(Failure::invalid_input("EOF")),
         }
     }
 
@@ -156,12 +156,12 @@ impl Reader {
     async fn next(&mut self) -> Outcome<Option<Line>> {
         let line = self.lines.recv().await.transpose();
         let line = line.map_err(|error| Failure::invalid_input(error.to_string()))?;
-        let Some(Line { number, text }) = line else {
+        let Some(mut line) = line else {
             return Ok(None);
         };
-        self.number = number;
-        let text = text.trim_ascii().to_vec();
-        Ok(Some(Line { number, text }))
+        self.number = line.number;
+        line.text = line.text.trim_ascii().to_vec();
+        Ok(Some(line))
     }
 }
 
@@ -301,6 +301,7 @@ mod tests {
         super::parse_compare(&Line {
             number: 1,
             text: text.to_vec(),
+            is_complete: true,
         })
     }
 
@@ -308,6 +309,7 @@ mod tests {
         super::parse_request(&Line {
             number: 1,
             text: text.to_vec(),
+            is_complete: true,
         })
         .await
     }
@@ -323,17 +325,26 @@ mod tests {
         let text = "mod(\"a\") > \"0\"\n\nput b \"é f\"";
         let expected = read(format!("{text}\n\n\n")).await.unwrap();
         assert_eq!((expected.compare.len(), expected.success.len()), (1, 1));
-        let windows = format!("\u{feff}{}\r\n", text.replace('\n', "\r\n"));
+        let windows = format!("\u{feff}{}\r\n\r\n\r\n", text.replace('\n', "\r\n"));
         let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
         let commented = text.replace("\"\n", "\" # x\n") + " # y z\n\n\n\n\n# end";
-        for form in [
-            text.into(),
-            format!("{text}\n").into(),
-            windows.into(),
-            utf16,
-            commented.into(),
-        ] {
+        for form in [windows.into(), utf16, commented.into()] {
             assert_eq!(read(form).await.as_ref(), Ok(&expected));
+        }
+    }
+
+    #[tokio::test]
+    async fn transaction_that_is_truncated_anywhere_is_refused() {
+        for text in [
+            "\ndel --prefix /app/jobs/17/\n\n\n",
+            "mod(\"a\") > \"0\"\r\n\r\nput a 12\r\nput b 3\r\n \r\nput c 45\r\n \r\n",
+        ] {
+            assert!(read(text).await.is_ok());
+            for len in 0..text.len() {
+                let truncated = &text[..len];
+                let expected = Err(Failure::invalid_input("EOF"));
+                assert_eq!(read(truncated).await, expected, "{truncated:?}");
+            }
         }
     }
 

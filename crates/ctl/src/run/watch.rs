@@ -65,6 +65,8 @@ async fn interactive(ctx: &Connected, environment: &Environment) -> Outcome {
                 continue;
             }
         };
+        // A line without its end may be truncated, and name another key or command.
+        let line = line.filter(|line| !matches!(line, Ok(line) if !line.is_complete));
         let line = line.unwrap_or_else(|| Err(std::io::Error::other("EOF")));
         let line = line.map_err(|e| {
             Failure::invalid_input(format!("error reading watch request line: {e}"))

@@ -50,10 +50,19 @@ fn txn_drops_no_part_of_its_input() {
         let output = txn(input);
         assert!(output.contains(&format!("line {line}")), "{output}");
     }
+    assert_eq!(txn(r"\nput b 1\n\n"), "Error: EOF\n");
     assert_eq!(ctl.ok("get b"), "");
-    // A byte order mark, and no newline at the end.
-    assert!(txn(r#"\357\273\277mod("a") = "0"\n\nput b 1"#).starts_with("SUCCESS"));
+    // A byte order mark is ignored.
+    assert!(txn(r#"\357\273\277mod("a") = "0"\n\nput b 1\n\n\n"#).starts_with("SUCCESS"));
     assert_eq!(ctl.ok("get b"), "b\n1");
+}
+
+#[test]
+fn interactive_watch_ignores_a_truncated_line() {
+    let (setup, _server) = start_member(&[]);
+    let ctl = Program::etcdctl(&setup);
+    let output = script(&ctl, &setup.endpoint(), "printf 'wat' | \"$0\" watch -i");
+    assert_eq!(output, "Error: error reading watch request line: EOF\n");
 }
 
 #[test]

@@ -153,7 +153,11 @@ impl Directories {
     }
 
     /// Does the same as [`Self::finish_replacements`], and takes the locks if there is anything to do.
-    pub(crate) fn lock_and_finish_replacements(&self, disk: &dyn Disk) -> Result<(), Error> {
+    ///
+    /// # Errors
+    /// The directory is in use, or [`Error::Io`].
+    #[doc(hidden)]
+    pub fn lock_and_finish_replacements(&self, disk: &dyn Disk) -> Result<(), Error> {
         if self.find_interrupted_replacement(disk)?.is_none() {
             return Ok(());
         }

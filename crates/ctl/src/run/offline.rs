@@ -83,6 +83,8 @@ pub(super) fn migrate(flags: &Flags) -> Outcome {
 fn defragment(flags: &Flags) -> Outcome<(String, String)> {
     let dir = flags.string("data-dir");
     let begun = Instant::now();
+    let failed = |error| Failure::error(format!("Failed to defragment etcd data[{dir}] ({error})"));
+    finish_replacements(flags).map_err(failed)?;
     let database = database_of(flags);
     // The new file must belong to the database's owner. If this process cannot give files away, it must be that owner.
     let disk = match disk_for_owner_of(&database) {
@@ -105,10 +107,39 @@ fn defragment(flags: &Flags) -> Outcome<(String, String)> {
         }
         Ok(())
     };
-    run().map_err(|error| {
-        Failure::error(format!("Failed to defragment etcd data[{dir}] ({error})"))
-    })?;
+    run().map_err(failed)?;
     Ok((dir, duration::format(begun.elapsed())))
+}
+
+/// Puts the files in `--data-dir` in place whose replacement was interrupted. Until then, the database may be missing.
+fn finish_replacements(flags: &Flags) -> AnyResult<()> {
+    let dirs = Directories::new(&file_flag(flags, "data-dir").unwrap_or_default(), None);
+    // A directory that cannot be listed is reported when its database is opened.
+    if let Ok(Some(_)) = dirs.find_interrupted_replacement(&RealDisk) {
+        dirs.lock_and_finish_replacements(&*data::disk())?;
+    }
+    Ok(())
+}
+
+/// Fails if the database at `path`, a file or a data directory, is missing because its replacement was interrupted.
+fn check_is_not_being_replaced(path: &Path) -> AnyResult<()> {
+    let database = if path.is_dir() {
+        Directories::new(path, None).database(Format::Etcd)
+    } else {
+        path.to_owned()
+    };
+    let Some(dir) = database.parent().filter(|_| !database.exists()) else {
+        return Ok(());
+    };
+    let missing = quorate_disk::replace::interrupted_replacements(&RealDisk, dir);
+    match missing.unwrap_or_default().first() {
+        None => Ok(()),
+        Some(file) => Err(format!(
+            "the replacement of {} was interrupted; start the member or run `defrag --data-dir` to finish it",
+            file.display()
+        )
+        .into()),
+    }
 }
 
 fn is_out_of_space(error: &quorate_backend::Error) -> bool {
@@ -123,6 +154,7 @@ fn is_out_of_space(error: &quorate_backend::Error) -> bool {
 
 /// Returns the hash of the key history up to `--rev` in a backup, a database file or a data directory.
 fn hash_of_file(path: &Path, flags: &Flags) -> AnyResult<HashKv> {
+    check_is_not_being_replaced(path)?;
     let path = database_path(path)?;
     check_exists(&path)?;
     // Opening a database may write to it. This disk keeps such writes from reaching the file.
@@ -243,6 +275,7 @@ fn target_version(text: &str) -> Result<Version, String> {
 /// Writes `target` as the storage version of the database in `--data-dir`, and logs the result. Refuses an unsupported
 /// change unless `--force` is set.
 fn set_storage_version(flags: &Flags, target: Version) -> AnyResult<()> {
+    finish_replacements(flags)?;
     let backend = open_data_dir(&data::disk(), flags)?;
     let current = match backend.read()?.get(Table::Meta, STORAGE_VERSION_KEY)? {
         Some(stored) => {

@@ -151,3 +151,29 @@ fn database_of_etcd_that_is_a_mount_is_not_converted() {
         &["is a mount point", "the data directory is unchanged"],
     );
 }
+
+#[test]
+fn offline_commands_finish_or_name_an_interrupted_replacement() {
+    let setup = new_member(&[]);
+    let mut server = setup.start().unwrap();
+    run(&setup, "put key kept");
+    server.terminate().unwrap();
+    let offline = |line: &str| Ctl::offline().line(line).arg(setup.data_dir()).ok();
+    // A crash leaves these files if the old one had to be moved aside.
+    let interrupt = || {
+        let file = setup.data_dir().join("member/snap/db");
+        fs::copy(&file, file.with_added_extension("replacement")).unwrap();
+        fs::rename(&file, file.with_added_extension("displaced.0")).unwrap();
+    };
+    interrupt();
+    let hash = Ctl::offline().line("hashkv").arg(setup.data_dir()).run();
+    assert_has(&hash.text(), &["was interrupted"]);
+    offline("defrag --data-dir");
+    interrupt();
+    offline("migrate --target-version 3.7 --data-dir");
+    offline("data to-etcd");
+    interrupt();
+    offline("defrag --data-dir");
+    let _server = setup.start().unwrap();
+    assert_has(&run(&setup, "get key"), &["kept"]);
+}

@@ -5,7 +5,6 @@ use std::fmt;
 use crate::backup::parse_period;
 use crate::feature_gates::FeatureGates;
 use crate::go_values::{self, GoDuration};
-use crate::resource_limits::parse_byte_count;
 use crate::url::{self, Url};
 
 const PERIOD_EXPECTED: &str = "expected a duration such as 5s, 12h or 7d";
@@ -156,9 +155,9 @@ impl Kind {
             Kind::Uint => Value::Uint(go_values::parse_uint(text).map_err(scalar)?),
             Kind::Uint32 => Value::Uint(parse_uint32(text)?),
             Kind::Bytes => {
-                Value::Uint(parse_byte_count(text).ok_or(
-                    "expected a whole number of bytes, KiB, MiB, GiB or TiB, such as 512MiB",
-                )?)
+                let bytes = quorate_go_std::amounts::parse(text, true);
+                let bytes = bytes.map_err(|why| format!("the value {why}"))?;
+                Value::Uint(bytes.unsigned_abs())
             }
             Kind::Duration => Value::Duration(go_values::parse_duration(text).map_err(scalar)?),
             Kind::Period => Value::Duration(parse_period(text).ok_or(PERIOD_EXPECTED)?),

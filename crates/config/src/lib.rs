@@ -51,6 +51,7 @@ mod renamed;
 mod resource_limits;
 mod resources;
 mod shadow;
+mod text_file;
 mod tls_options;
 mod url;
 mod validate;
@@ -97,6 +98,8 @@ pub use resource_limits::parse_byte_count;
 pub use resources::Resources;
 #[doc(hidden)]
 pub use shadow::ShadowOptions;
+#[doc(hidden)]
+pub use text_file::{decode_text, read_text_file};
 pub use tls_options::TlsConfig;
 pub use url::{Scheme, Url, url_texts};
 #[doc(hidden)]

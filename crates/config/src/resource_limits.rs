@@ -1,6 +1,7 @@
 //! Limits on the memory and the processors of the process. etcd has no such flags.
 
 use std::num::{NonZeroU64, NonZeroUsize};
+use std::{env, thread};
 
 use crate::flag::{Flag, FlagSupport, Kind, flag};
 use crate::flag_set::FlagSet;
@@ -9,7 +10,7 @@ use crate::member_config::Config;
 #[rustfmt::skip]
 pub(crate) const FLAGS: &[Flag] = &[
     flag("memory-limit", Kind::Bytes, "0", FlagSupport::Supported,
-        "Memory limit for the process, in bytes or with a KiB, MiB, GiB or TiB suffix (0: detect from GOMEMLIMIT and the cgroup)."),
+        "Memory limit for the process, in bytes or with a unit, such as 512MiB or 1.5GB (0: detect from GOMEMLIMIT and the cgroup)."),
     flag("max-procs", Kind::Uint32, "0", FlagSupport::Supported,
         "Number of CPUs to use (0: detect from GOMAXPROCS and the cgroup)."),
 ];
@@ -40,6 +41,15 @@ impl Config {
     /// Returns the number of processors of `max-procs`; `None` if it is not set.
     pub fn max_procs(&self) -> Option<NonZeroUsize> {
         self.observability.own.resource_limits.processors
+    }
+
+    /// Returns the number of processors to use: those of `max-procs`, or else of `GOMAXPROCS`, or else of the system.
+    #[doc(hidden)]
+    pub fn processors(&self) -> usize {
+        self.max_procs()
+            .or_else(|| env::var("GOMAXPROCS").ok()?.parse().ok())
+            .or_else(|| thread::available_parallelism().ok())
+            .map_or(1, NonZeroUsize::get)
     }
 }
 
@@ -99,6 +109,19 @@ mod tests {
         for text in ["", "MiB", "1MB", "1.5GiB", "-1", "1 GiB", "8388608TiB"] {
             assert_eq!(parse_byte_count(text), None, "{text}");
         }
-        assert!(output_text(&exit(&["--memory-limit=1G"], &[])).contains("GiB"));
+    }
+
+    #[test]
+    fn memory_limit_is_written_as_in_the_limits_file() {
+        for (text, bytes) in [
+            ("1.5GiB", Some(3 << 29)),
+            ("2GB", Some(2_000_000_000)),
+            ("512 MiB", Some(512 << 20)),
+            ("0", None),
+        ] {
+            let (config, _) = config(&["--memory-limit", text]);
+            assert_eq!(limits(&config).0, bytes, "{text}");
+        }
+        assert!(output_text(&exit(&["--memory-limit=1,5GB"], &[])).contains("ambiguous"));
     }
 }

@@ -1,7 +1,6 @@
 //! Memory and processors that the process may use.
-use std::num::NonZeroUsize;
+use std::env;
 use std::path::Path;
-use std::{env, thread};
 
 use crate::cgroup::{ControlGroups, read_text};
 use crate::memory_budgets::{LIMIT_BYTES_MIN, MemoryBudgets};
@@ -25,7 +24,7 @@ pub struct Resources {
 
 impl Resources {
     /// Finds the resources. The memory is that of `--memory-limit`, or else the least of `GOMEMLIMIT`, the control group and
-    /// the machine. The processors are those of `--max-procs`, or else of `GOMAXPROCS`, or else of the system.
+    /// the machine.
     pub fn detect(config: &Config) -> Self {
         let flag_limit = config
             .memory_limit()
@@ -40,9 +39,7 @@ impl Resources {
         // budget comes from a limit without that variable.
         let (resident_bytes, _) =
             flag_limit.unwrap_or_else(|| memory_of_environment(&groups, None));
-        let go_max_procs = || env::var("GOMAXPROCS").ok()?.parse().ok();
-        let processors = config.max_procs().or_else(go_max_procs);
-        let processors = processors.map_or_else(system_processors, NonZeroUsize::get);
+        let processors = config.processors();
         let budgets = MemoryBudgets::new(memory_bytes, config.max_request_bytes)
             .with_resident_limit(resident_bytes, config.memory_limit());
         Self {
@@ -84,10 +81,6 @@ impl Resources {
             );
         }
     }
-}
-
-fn system_processors() -> usize {
-    thread::available_parallelism().map_or(1, usize::from)
 }
 
 /// Returns the lowest of the machine's memory, the cgroup limit and `go_limit` (from `GOMEMLIMIT`) in bytes, with the

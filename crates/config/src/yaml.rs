@@ -4,7 +4,6 @@
 //! Quorate's own.
 
 mod document;
-mod encoding;
 mod events;
 mod records;
 mod scalar;
@@ -129,7 +128,7 @@ fn parse(bytes: &[u8]) -> Result<(Mapping, Option<u64>), Error> {
     let not_yaml =
         |error: String| Error::Invalid(format!("error converting YAML to JSON: yaml: {error}"));
     let at_line = |error: SyntaxError| not_yaml(format!("line {}: {}", error.line, error.problem));
-    let text = encoding::decode(bytes).map_err(not_yaml)?;
+    let text = decode(bytes).map_err(not_yaml)?;
     let document = Document::parse(&text).map_err(at_line)?;
     match value::decode(&document).map_err(at_line)? {
         Yaml::Null => Ok((Mapping::new(), document.unread_from)),
@@ -331,6 +330,14 @@ fn string_list(yaml: &Yaml) -> Option<Vec<String>> {
 fn integer<T: TryFrom<i128>>(yaml: &Yaml) -> Option<T> {
     yaml.as_integer()
         .and_then(|number| T::try_from(number).ok())
+}
+
+/// Returns the text of a file. Removes byte order marks at the beginning of lines, which concatenated files may have.
+///
+/// Source: go-yaml v2.4.3 readerc.go `yaml_parser_determine_encoding`.
+fn decode(bytes: &[u8]) -> Result<String, String> {
+    let text = crate::decode_text(bytes).map_err(|error| error.to_string())?;
+    Ok(text.replace("\n\u{feff}", "\n"))
 }
 
 #[cfg(test)]

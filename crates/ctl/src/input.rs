@@ -84,28 +84,20 @@ fn without_mark(mut text: Vec<u8>) -> Vec<u8> {
     text
 }
 
-/// Returns the input as UTF-8. An input that begins with a UTF-16 byte order mark, as PowerShell writes it, is read to
-/// its end and converted, including the mark. Any other input is passed on unchanged.
+/// Returns the input as UTF-8. An input that begins with a UTF-16 byte order mark is read to its end and converted. Any
+/// other input is passed on unchanged as it arrives, since keys and values need not be text.
 fn as_utf8(input: impl io::Read + 'static) -> io::Result<Box<dyn BufRead>> {
     let mut input = io::BufReader::new(input);
-    // No text in UTF-8 begins with one of these bytes.
-    let (mark, decode_unit): (_, fn([u8; 2]) -> u16) = match input.fill_buf()?.first() {
-        None => return Ok(Box::new(io::empty())),
-        Some(0xff) => ([0xff, 0xfe], u16::from_le_bytes),
-        Some(0xfe) => ([0xfe, 0xff], u16::from_be_bytes),
-        Some(_) => return Ok(Box::new(input)),
-    };
-    let mut bytes = Vec::new();
-    input.read_to_end(&mut bytes)?;
-    let (pairs, odd_byte) = bytes.as_chunks();
-    let has_mark_and_even_len = bytes.starts_with(&mark) && odd_byte.is_empty();
-    let units: Vec<u16> = pairs.iter().map(|&pair| decode_unit(pair)).collect();
-    match String::from_utf16(&units) {
-        // UTF-32 can begin with the same mark. It decodes to text with NUL characters, so such text is rejected.
-        Ok(text) if has_mark_and_even_len && !text.contains('\0') => {
+    match input.fill_buf()?.first() {
+        None => Ok(Box::new(io::empty())),
+        // No text in UTF-8 begins with one of these bytes.
+        Some(0xfe | 0xff) => {
+            let mut bytes = Vec::new();
+            input.read_to_end(&mut bytes)?;
+            let text = quorate_config::decode_text(&bytes)?;
             Ok(Box::new(io::Cursor::new(text)))
         }
-        _ => Err(io::Error::other("the text is neither UTF-8 nor UTF-16")),
+        Some(_) => Ok(Box::new(input)),
     }
 }
 

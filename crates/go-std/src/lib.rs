@@ -9,6 +9,8 @@
 //! assert_eq!(Url::parse_for_member("HTTP://h:2380").unwrap().as_str(), "http://h:2380");
 //! ```
 
+#[doc(hidden)]
+pub mod amounts;
 mod boolean;
 #[doc(hidden)]
 pub mod der;

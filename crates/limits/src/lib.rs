@@ -6,7 +6,7 @@
 //!
 //! | job | file |
 //! |---|---|
-//! | read the rules, and find the one for a key | `rules.rs`, `amounts.rs`, `warnings.rs` |
+//! | read the rules, and find the one for a key | `rules.rs`, `warnings.rs` |
 //! | count each prefix: by a walk over the index, and then by the events | `ledger.rs` |
 //! | count the writes under way | `ticket.rs` |
 //! | read the stores, and the size in use | `stores.rs` |
@@ -15,7 +15,6 @@
 //! | tell the log, `du` and the metrics | `reports.rs` |
 //! | share these between the threads of a member | `limiter.rs` |
 
-mod amounts;
 mod branches;
 mod decision;
 mod dominant;

@@ -1,12 +1,13 @@
 //! The rules of a file, and the one that applies to a key.
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_go_std::amounts;
 use quorate_insight::limits::{Amounts, GUARD_RULE};
 use quorate_insight::pattern::matched_len;
 use quorate_insight::text::unescape;
 
-use crate::amounts;
-
+/// Smallest amount that is rejected as too large.
+const TOO_LARGE: i64 = 1 << 60;
 const NAME_CHARS_MAX: usize = 63;
 /// Characters that a line with a wrong indentation, or a word processor, brings into a prefix.
 const SUSPECT: [char; 7] = [' ', '\n', '\u{a0}', '“', '”', '‘', '’'];
@@ -64,7 +65,7 @@ impl Rule {
     /// Sets the field `name` of the rule. Returns the message for the operator if the name or the value is invalid.
     fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
         let amount = |is_size| {
-            amounts::parse(value, is_size).map_err(|why| format!("{name}: {value:?} {why}"))
+            parse_amount(value, is_size).map_err(|why| format!("{name}: {value:?} {why}"))
         };
         match name {
             "prefix" if value.contains(SUSPECT) || ["null", "~"].contains(&value) => {
@@ -218,9 +219,25 @@ impl Rules {
     }
 }
 
+/// Parses a limit with [`amounts::parse`]. A limit of 0 is an error.
+fn parse_amount(text: &str, is_size: bool) -> Result<i64, &'static str> {
+    match amounts::parse(text, is_size)? {
+        0 => Err("would reject every write; omit the line for no limit"),
+        TOO_LARGE.. => Err("is too large"),
+        amount => Ok(amount),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn limit_is_neither_zero_nor_near_an_overflow() {
+        for text in ["0", "0.0001kB", "2000000TiB"] {
+            assert!(parse_amount(text, true).is_err(), "{text}");
+        }
+    }
 
     /// Parses rules with one line each, in which `;` separates fields.
     fn parse(lines: &[&str]) -> Result<Rules, String> {

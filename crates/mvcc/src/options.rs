@@ -17,6 +17,8 @@ pub struct Options {
     /// Number of recent creations and deletions of keys that are kept in memory. They allow counting keys at a recent revision
     /// without a walk.
     pub recent_births_max: usize,
+    /// Number of processors that may build the key index when the store is restored.
+    pub restore_processors: usize,
 }
 
 impl Options {
@@ -53,6 +55,7 @@ impl Default for Options {
             scan_batch_rows: 4096,
             event_log_bytes_max: 16 << 20,
             recent_births_max: 4096,
+            restore_processors: 1,
         }
     }
 }

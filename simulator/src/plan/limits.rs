@@ -415,6 +415,7 @@ impl Limits {
                 recent_births_max: self.births,
                 event_log_bytes_max: self.event_log_bytes,
                 index_chunk_keys: 1 + self.scan_rows / 4,
+                restore_processors: 1,
             },
             lease: quorate_lease::Options {
                 min_ttl_s: i64::try_from((3 * self.election_ms() / 2).div_ceil(1_000)).unwrap_or(1),

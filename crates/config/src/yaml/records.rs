@@ -1,7 +1,7 @@
 //! A file with one list of flat mappings. Values stay the text that was typed, so `1.500` or `off` is not guessed at.
 
+use super::decode;
 use super::document::{Content, Document, Node, NodeId};
-use super::encoding;
 
 /// Most mappings that are merged into one item.
 const MERGES_MAX: usize = 32;
@@ -15,7 +15,7 @@ type Record = Vec<(u64, String, String)>;
 /// The line and the cause, if the file has another form.
 #[doc(hidden)]
 pub fn read_records(bytes: &[u8], key: &str) -> Result<Vec<Record>, String> {
-    let parsed = Document::parse(&encoding::decode(bytes)?);
+    let parsed = Document::parse(&decode(bytes)?);
     let document = parsed.map_err(|error| format!("line {}: {}", error.line, error.problem))?;
     if let Some(line) = document.unread_from {
         return Err(format!("line {line}: unexpected second document"));

@@ -42,6 +42,7 @@ pub(crate) fn small_options() -> Options {
         scan_batch_rows: 3,
         event_log_bytes_max: 2000,
         recent_births_max: 6,
+        restore_processors: 1,
     }
 }
 

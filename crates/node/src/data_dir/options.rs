@@ -36,6 +36,7 @@ pub(crate) fn bootstrap_options(
             kv: quorate_mvcc::Options {
                 compaction_batch_rows: config.compaction_batch_limit,
                 event_log_bytes_max: budgets.event_log,
+                restore_processors: config.processors(),
                 ..quorate_mvcc::Options::default()
             },
             lease: quorate_lease::Options {
@@ -86,6 +87,7 @@ pub(crate) fn snapshot_log_bytes(config: &Config, budgets: &MemoryBudgets) -> u6
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::{Loaded, load};
 
     #[test]
     fn minimum_lease_ttl_matches_etcd() {
@@ -105,5 +107,16 @@ mod tests {
             let granted = min_ttl_s(heartbeat, election / heartbeat);
             assert_eq!(granted, ttl, "{heartbeat} {election}");
         }
+    }
+
+    #[test]
+    fn key_index_is_built_on_the_processors_of_the_flag() {
+        let args = ["quorate".into(), "--max-procs=77".into()];
+        let Loaded::Start { config, .. } = load(args, []) else {
+            panic!("the flag is valid");
+        };
+        let budgets = MemoryBudgets::new(16 << 30, config.max_request_bytes);
+        let options = bootstrap_options(&config, &budgets, Start::Restart);
+        assert_eq!(options.recovery.kv.restore_processors, 77);
     }
 }

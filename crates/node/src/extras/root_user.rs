@@ -126,11 +126,9 @@ impl RootUser {
 /// Returns the text of a file, without a byte order mark and the line ends after it.
 #[expect(clippy::disallowed_methods, reason = "a flag names this file")]
 pub(crate) fn read_password(flag: &str, path: &Path) -> Result<String, String> {
-    let text = std::fs::read_to_string(path)
+    let text = quorate_config::read_text_file(path)
         .map_err(|error| format!("{flag} {}: {error}", path.display()))?;
-    let password = text
-        .trim_start_matches('\u{feff}')
-        .trim_end_matches(['\r', '\n']);
+    let password = text.trim_end_matches(['\r', '\n']);
     if password.trim() != password || password.contains(['\r', '\n']) {
         tracing::warn!(
             path = %path.display(),
@@ -138,4 +136,18 @@ pub(crate) fn read_password(flag: &str, path: &Path) -> Result<String, String> {
         );
     }
     Ok(password.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn password_file_from_powershell_has_the_same_password() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let utf16 = "\u{feff}sécret\r\n".encode_utf16();
+        let bytes = Vec::from_iter(utf16.flat_map(u16::to_le_bytes));
+        std::io::Write::write_all(&mut &file, &bytes).unwrap();
+        assert_eq!(read_password("--flag", file.path()).unwrap(), "sécret");
+    }
 }

@@ -17,10 +17,9 @@ pub(super) fn build(
     backend: &Backend,
     options: &Options,
 ) -> Result<Option<KeyIndexBuilder>, Error> {
-    let processors = thread::available_parallelism().map_or(1, usize::from);
     let worthwhile = backend.stored_revisions()? / ROWS_PER_THREAD_MIN;
     let worthwhile = usize::try_from(worthwhile).unwrap_or(usize::MAX);
-    match processors.min(worthwhile).min(THREADS_MAX) {
+    match options.restore_processors.min(worthwhile).min(THREADS_MAX) {
         0 | 1 => Ok(None),
         threads => build_on(threads, backend, options),
     }

@@ -3,13 +3,13 @@
 const SEPARATORS: [char; 6] = [',', '_', '\'', ' ', '\u{a0}', '\u{202f}'];
 /// Letters of the units, in ascending order.
 const UNITS: &str = "kmgt";
-/// Smallest amount that is rejected as too large.
-const TOO_LARGE: i64 = 1 << 60;
 
 /// Parses a size such as `500MB`, `1.5 GiB` or `64Mi` if `is_size`, and otherwise a count such as `100,000` or `100k`.
 ///
-/// The error is a phrase that continues a sentence about the text, such as "is too large". An amount of 0 is an error.
-pub(crate) fn parse(text: &str, is_size: bool) -> Result<i64, &'static str> {
+/// # Errors
+///
+/// The error is a phrase that continues a sentence about the text, such as "is too large".
+pub fn parse(text: &str, is_size: bool) -> Result<i64, &'static str> {
     let malformed = if is_size {
         "is not a size; use a value such as 500MB or 1.5GiB"
     } else {
@@ -35,11 +35,7 @@ pub(crate) fn parse(text: &str, is_size: bool) -> Result<i64, &'static str> {
     if !is_grouped || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(malformed);
     }
-    match scale(&digits, fraction.len(), factor) {
-        Some(0) => Err("would reject every write; omit the line for no limit"),
-        Some(amount) if amount < TOO_LARGE => Ok(amount),
-        _ => Err("is too large"),
-    }
+    scale(&digits, fraction.len(), factor).ok_or("is too large")
 }
 
 /// Returns true if the text does not begin with a separator, is not empty, and has three characters after each separator.
@@ -130,8 +126,6 @@ mod tests {
             "",
             "MB",
             "-1",
-            "0",
-            "0.0001kB",
             "5i",
             "5 PB",
             "1e-9",

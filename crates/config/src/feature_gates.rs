@@ -84,8 +84,8 @@ const ROWS: [GateRow; 9] = [
     row(Gate::TxnModeWriteWithSharedBuffer, "TxnModeWriteWithSharedBuffer", Stage::Beta, true),
 ];
 
-/// Gate of etcd 3.8. It is accepted and not listed, since a defragmentation never blocks here.
-const NON_BLOCKING_DEFRAG: &str = "NonBlockingDefrag";
+/// Gate of etcd 3.8. It has no effect, since a defragmentation never blocks here. As in etcd 3.7, the metrics lack it.
+pub(crate) const NON_BLOCKING_DEFRAG: &str = "NonBlockingDefrag";
 const ALL_ALPHA: &str = "AllAlpha";
 const ALL_BETA: &str = "AllBeta";
 
@@ -202,6 +202,9 @@ impl FeatureGates {
                 format!("{name}=true|false ({stage} - default={default})")
             })
             .collect();
+        lines.push(format!(
+            "{NON_BLOCKING_DEFRAG}=true|false (from etcd 3.8 - has no effect)"
+        ));
         lines.sort();
         lines
     }
@@ -241,6 +244,13 @@ mod tests {
         assert!(!gates.is_enabled(Gate::LeaseCheckpoint));
         assert!(!gates.is_enabled(Gate::FastLeaseKeepAlive));
         assert!(FeatureGates::default().is_enabled(Gate::FastLeaseKeepAlive));
+    }
+
+    #[test]
+    fn help_lists_the_gate_of_the_next_version() {
+        assert!(gates("NonBlockingDefrag=true").is_ok());
+        let help = FeatureGates::help_lines().concat();
+        assert!(help.contains("NonBlockingDefrag=true|false"), "{help}");
     }
 
     #[test]

@@ -73,6 +73,10 @@ fn feature_gates() -> String {
     for (name, stage, default) in FeatureGates::default().stages() {
         section += &format!("| `{name}` | {} | `{default}` |\n", stage.to_lowercase());
     }
+    let name = crate::feature_gates::NON_BLOCKING_DEFRAG;
+    section += &format!(
+        "| `{name}` | from etcd 3.8 | no effect, since defragmentation never blocks requests |\n"
+    );
     section
 }
 

@@ -136,6 +136,12 @@ impl FlagSet {
                 continue;
             };
             let flag = flag_table::find(name).expect("names come from the table");
+            if text.contains(" #") || text.contains("\t#") {
+                let message = "the value of an environment variable seems to end with a comment, which is used as part of the value; \
+                    in a systemd environment file, put the comment on a line of its own";
+                // The value may be a password, so it is not repeated.
+                notices.push(Record::new(Level::Warn, message).text("variable-name", key.as_str()));
+            }
             match self.set(flag, text) {
                 Ok(()) => notices.push(
                     Record::new(Level::Info, "recognized and used environment variable")

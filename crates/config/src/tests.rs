@@ -862,3 +862,15 @@ discovery-config: {token: p, client: {endpoints: [q], auth: {username: 'r:hunter
     assert!(lists.peer_tls.options.verifies_client_address);
     assert!(!lists.client_tls.options.verifies_client_address);
 }
+
+#[test]
+fn comment_in_a_variable_is_kept_with_a_warning() {
+    for (name, is_warned) in [("m1  # checked", true), ("m1\t#x", true), ("m#1", false)] {
+        let Loaded::Start { config, notices } = load_with(&[], &[("ETCD_NAME", name)]) else {
+            panic!("etcd accepts any name");
+        };
+        assert_eq!(config.name, name);
+        let log = format!("{notices:?}");
+        assert_eq!(log.contains("end with a comment"), is_warned, "{log}");
+    }
+}

@@ -186,9 +186,9 @@ fn builder(endpoint: &Endpoint, settings: &Settings, uses_tls: bool) -> tonic::t
         .user_agent(USER_AGENT)
         .expect("the name is plain text")
         .initial_stream_window_size(settings.stream_window_bytes)
-        // With a window for each stream, the connection's own window is the largest possible, so that an unread stream
-        // does not block the others.
-        .initial_connection_window_size(settings.stream_window_bytes.map(|_| WINDOW_BYTES_MAX));
+        // The connection's own window is the largest possible, so that an unread stream does not block the others. h2 also
+        // derives from it how many small frames may wait unread before it closes the connection.
+        .initial_connection_window_size(WINDOW_BYTES_MAX);
     match ping_interval(settings.keepalive_time) {
         None => builder,
         Some(interval) => builder

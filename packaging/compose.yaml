@@ -6,6 +6,8 @@ x-member: &member
   build: ..
   image: ${QUORATE_IMAGE:-}
   restart: unless-stopped
+  # A leader waits up to seven seconds for calls, and as long for its successor.
+  stop_grace_period: 30s
   read_only: true
   tmpfs: [/tmp]
   healthcheck:

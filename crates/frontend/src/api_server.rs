@@ -53,6 +53,10 @@ const ACCEPT_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Interval at which a stopping thread checks whether its connections are closed.
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
+/// Time that a silent client has to confirm a shutdown, in milliseconds. Calls that it has already sent arrive in this time. It
+/// repeats later ones elsewhere, since the last GOAWAY frame shows that they were not served.
+const CONFIRMATION_MS: u64 = 500;
+
 /// Time that a stopped thread waits for the threads of its blocking pool. Nobody needs their results any more, so a long task, such
 /// as the hash of a large store, does not hold up the shutdown.
 const BLOCKING_TASKS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -345,14 +349,20 @@ impl ConnectionThread {
     }
 }
 
-/// Asks all connections to shut down, and waits until they are closed, at most [`Options::drain_ms`].
+/// Asks all connections to shut down, and waits until they are closed, at most [`Options::drain_ms`]. Only calls and responses in
+/// flight get that time: a connection without any is closed after [`CONFIRMATION_MS`].
 async fn drain(thread: &Rc<ThreadState>, shutdown: Shutdown) {
-    let until_ms = thread
-        .clock
-        .now_ms()
-        .saturating_add(thread.options.drain_ms);
+    let began_ms = thread.now_ms.advance();
+    let until_ms = began_ms.saturating_add(thread.options.drain_ms);
     thread.drain(shutdown);
-    while thread.connection_count() > 0 && thread.clock.now_ms() < until_ms {
+    while thread.connection_count() > 0 {
+        let now_ms = thread.now_ms.advance();
+        if now_ms >= until_ms {
+            return;
+        }
+        if now_ms >= began_ms + CONFIRMATION_MS {
+            thread.close_connections_idle_since(now_ms - CONFIRMATION_MS);
+        }
         tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
     }
 }

@@ -82,7 +82,8 @@ pub(crate) struct ThreadState {
 /// Way in which HTTP/2 connections end when their thread shuts down. Running calls finish in both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shutdown {
-    /// The client confirms that it starts no further call, and closes its side. Calls that are on their way are still served.
+    /// The client gets some time to confirm that it starts no further call, and to close its side. Calls that are on their way are
+    /// still served.
     Confirmed,
     /// Nothing waits for the client.
     Unconfirmed,
@@ -244,6 +245,11 @@ impl ThreadState {
         for connection in self.connections.borrow().iter().filter_map(Weak::upgrade) {
             connection.drain();
         }
+    }
+
+    /// Closes the HTTP/2 connections that have had no call and no response in flight since `since_ms`.
+    pub(crate) fn close_connections_idle_since(&self, since_ms: u64) {
+        self.for_each_connection(|connection| connection.close_if_idle_since(since_ms));
     }
 
     /// Counts a request as `weight` calls until the returned guard is dropped. `own_calls` is the number of other calls

@@ -4,16 +4,13 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_auth::AuthReader;
-use quorate_core::backend_path;
+use quorate_core::{backend_path, request_timeout_ms};
 use quorate_net::ms;
 use quorate_node::{log_defragment_finished, log_defragment_started};
 use quorate_rpc::{DefragmentEvent, DefragmentLog, HttpOptions, ServiceOptions};
 
 use crate::config::{Config, Gate, MemoryBudgets};
 use crate::connection_limits::ConnectionLimits;
-
-/// Milliseconds for which a shutdown waits for running calls. Streams do not end by themselves.
-const DRAIN_MS: u64 = 1_000;
 
 /// Returns the options of the API server.
 pub(crate) fn api_server_options(
@@ -38,7 +35,8 @@ pub(crate) fn api_server_options(
             .map_or(defaults.keepalive_timeout_ms, |keepalive| {
                 ms(keepalive.timeout)
             }),
-        drain_ms: DRAIN_MS,
+        // Source: etcd v3.7.1 server/embed/etcd.go `Close`.
+        drain_ms: request_timeout_ms(ms(config.election_timeout())),
         max_connections: ConnectionLimits::of_process(threads).clients,
         connection_unsent_max_bytes: defaults
             .connection_unsent_max_bytes

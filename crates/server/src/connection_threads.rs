@@ -19,8 +19,8 @@ use crate::observability::{Instrumentation, release_idle_memory};
 use crate::serving_thread;
 use crate::traces::Tracer;
 
-/// Time in which most calls finish during a shutdown. This member leads until then, so that their reads get a response. After
-/// that the other members need a leader more.
+/// Time in which most calls finish during a shutdown. After it, a leader transfers its leadership and completes the remaining calls
+/// as a follower, so that a supervisor that kills it causes no election.
 const DRAIN_BEFORE_TRANSFER: Duration = Duration::from_millis(100);
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 

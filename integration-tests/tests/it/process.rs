@@ -3,8 +3,10 @@
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use std::time::Duration;
 
 use quorate_integration_tests::cluster::Cluster;
+use quorate_integration_tests::http1::Request;
 use quorate_integration_tests::requests::{put_request, range_request};
 use quorate_integration_tests::{Binary, Client, ServerSetup};
 use quorate_proto::etcdserverpb::{PutResponse, RangeResponse};
@@ -59,7 +61,30 @@ async fn data_of_real_etcd_survives_restart_after_sigterm_and_sigkill() {
     check_restarts(&etcd).await;
 }
 
-/// Stops the leader, which waits a second for a client. Returns true if another member has taken over by then.
+#[test]
+fn write_that_outlasts_a_second_of_the_shutdown_is_completed() {
+    const BODY: &str = r#"{"key":"YQ==","value":"YQ=="}"#;
+    const UPLOAD_TIME: Duration = Duration::from_millis(1_500);
+    let mut cluster = start_cluster(&[]);
+    let leader = cluster.wait_leader().unwrap();
+    let mut caller = TcpStream::connect(cluster.member(leader).endpoint()).unwrap();
+    let request = Request::new("POST /v3/kv/put").header("Expect", "100-continue");
+    let request = request.body(BODY).encode();
+    let head = request.strip_suffix(BODY).unwrap();
+    caller.write_all(head.as_bytes()).unwrap();
+    // The interim response shows that the call has begun.
+    caller.peek(&mut [0]).unwrap();
+
+    cluster.begin_stop(leader).unwrap();
+    std::thread::sleep(UPLOAD_TIME);
+    caller.write_all(BODY.as_bytes()).unwrap();
+    let mut response = String::new();
+    caller.read_to_string(&mut response).unwrap();
+    assert!(response.contains(r#""revision":"2""#), "{response}");
+    cluster.end_stop(leader).unwrap();
+}
+
+/// Stops the leader, which waits half a second for a client. Returns true if another member has taken over by then.
 fn stop_and_check_transfer(cluster: &mut Cluster) -> bool {
     let leader = cluster.wait_leader().unwrap();
     let path = cluster.member(leader).log_path();

@@ -434,6 +434,7 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
             output.advance(written);
+            self.state.record_write(self.thread.clock.now_ms(), written);
             total += written;
         }
         cx.waker().wake_by_ref();

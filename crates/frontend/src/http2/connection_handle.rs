@@ -20,6 +20,12 @@ const PACE_BYTES_PER_S: u64 = 1024 * 1024;
 /// Most time to write the last output and wait until the client closes the connection too, in milliseconds.
 pub(super) const CLOSE_MS: u64 = 5_000;
 
+/// Rate of a slow link, in bytes per millisecond. Written bytes count as in flight until such a link would have delivered them.
+const SLOW_LINK_BYTES_PER_MS: u64 = 16;
+
+/// Longest time for which written bytes count as in flight, in milliseconds.
+const IN_FLIGHT_MS_MAX: u64 = 15_000;
+
 /// Time without received frames after which a connection frees its spare memory, in milliseconds.
 const IDLE_MS: u64 = 200;
 
@@ -42,6 +48,11 @@ pub(crate) struct ConnectionState {
     last_read_ms: Cell<u64>,
     ping_sent_ms: Cell<Option<u64>>,
     closing_since_ms: Cell<Option<u64>>,
+    /// Time until which written bytes may still be in the socket, in a proxy or on the link. If the connection were closed before,
+    /// the client's next frame would cause a reset, which discards them.
+    in_flight_until_ms: Cell<u64>,
+    /// True once the thread shuts down. It then decides how long a graceful close may take.
+    is_draining: Cell<bool>,
     wants_ping: Cell<bool>,
     wants_drain: Cell<bool>,
     /// True if PING acks wait for other frames.
@@ -119,6 +130,8 @@ impl ConnectionState {
             last_read_ms: Cell::new(now_ms),
             ping_sent_ms: Cell::new(None),
             closing_since_ms: Cell::new(None),
+            in_flight_until_ms: Cell::new(now_ms),
+            is_draining: Cell::new(false),
             wants_ping: Cell::new(false),
             wants_drain: Cell::new(false),
             is_flush_deferred: Cell::new(false),
@@ -144,7 +157,8 @@ impl ConnectionState {
     pub(crate) fn inspect(&self, now_ms: u64, options: &Options, memory: MemoryPressure) {
         self.unsent.wake_if_resumed();
         let closing_since_ms = self.closing_since_ms.get();
-        if closing_since_ms.is_some_and(|since| now_ms >= since + CLOSE_MS) {
+        let is_close_late = closing_since_ms.is_some_and(|since| now_ms >= since + CLOSE_MS);
+        if is_close_late && !self.is_draining.get() {
             return self.close("the client did not close its side");
         }
         self.reclaim_memory(now_ms, options, memory);
@@ -255,6 +269,27 @@ impl ConnectionState {
         self.task.wake();
     }
 
+    /// Closes an HTTP/2 connection that has had no call and no response in flight since `since_ms`. An idle HTTP/1.1 connection
+    /// closes itself.
+    pub(crate) fn close_if_idle_since(&self, since_ms: u64) {
+        let Task::Http2(connection) = &self.task else {
+            return;
+        };
+        let is_busy = connection.http2().has_streams() || self.unsent.bytes() > 0;
+        if !is_busy && self.in_flight_until_ms.get() <= since_ms {
+            self.close_reason.set(Some("the server stops"));
+            self.task.wake();
+        }
+    }
+
+    /// Records that the socket has accepted `bytes`.
+    pub(super) fn record_write(&self, now_ms: u64, bytes: usize) {
+        let sent_from_ms = self.in_flight_until_ms.get().max(now_ms);
+        let until_ms = sent_from_ms + bytes as u64 / SLOW_LINK_BYTES_PER_MS;
+        self.in_flight_until_ms
+            .set(until_ms.min(now_ms + IN_FLIGHT_MS_MAX));
+    }
+
     /// Restarts the timeouts for the ack of a ping and for slow reading. It is for use after a pause of this process,
     /// during which the client's frames may have arrived without being read.
     pub(crate) fn restart_timeouts(&self, now_ms: u64) {
@@ -283,6 +318,7 @@ impl ConnectionState {
 
     /// Requests a graceful shutdown of the connection.
     pub(crate) fn drain(&self) {
+        self.is_draining.set(true);
         self.wants_drain.set(true);
         self.task.wake();
     }
@@ -399,6 +435,32 @@ mod tests {
             }
             assert_eq!(state.close_reason().is_none(), is_write);
         }
+    }
+
+    #[test]
+    fn connection_is_idle_once_a_slow_link_would_have_delivered_its_output() {
+        for (bytes, idle_ms) in [(10, 1_000), (160_000, 11_000), (1 << 30, 16_000)] {
+            let connection = SharedConnection::new(Connection::new(Config::default()));
+            let state =
+                ConnectionState::new(connection, ByteBudget::new(None), ClientLog::default(), 0);
+            state.record_write(1_000, bytes / 2);
+            state.record_write(1_000, bytes / 2);
+            state.close_if_idle_since(idle_ms - 1);
+            assert!(state.close_reason().is_none(), "{bytes}");
+            state.close_if_idle_since(idle_ms);
+            assert!(state.close_reason().is_some(), "{bytes}");
+        }
+    }
+
+    #[test]
+    fn shutdown_lifts_the_limit_for_a_graceful_close() {
+        let connection = SharedConnection::new(Connection::new(Config::default()));
+        let state =
+            ConnectionState::new(connection, ByteBudget::new(None), ClientLog::default(), 0);
+        state.drain();
+        state.begin_close(0);
+        state.inspect(CLOSE_MS, &Options::default(), MemoryPressure::default());
+        assert!(state.close_reason().is_none());
     }
 
     #[test]

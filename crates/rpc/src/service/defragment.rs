@@ -91,9 +91,7 @@ async fn run(context: Rc<Context>, permit: OwnedSemaphorePermit) -> Result<Messa
         match started {
             Ok(job) => break run_steps(&context, &mut throttle, job).await?,
             // An automatic defragmentation is running. Try again until it has ended.
-            Err(Error::Defragmenting) if context.is_serving() => {
-                tokio::time::sleep(BUSY_PAUSE).await
-            }
+            Err(Error::Defragmenting) => tokio::time::sleep(BUSY_PAUSE).await,
             Err(error) => break Err(error),
         }
     };
@@ -141,7 +139,7 @@ async fn run_steps(
     mut job: DefragmentJob,
 ) -> Result<Result<DefragmentResult, Error>, Status> {
     let background = &context.resources.background;
-    while context.is_serving() {
+    loop {
         if let Some(done) = job.early_result() {
             // The copy is in use. If freeing the old file takes long, it continues after the response.
             let freeing = tokio::task::spawn_local(free_old_file(context.clone(), job));
@@ -160,8 +158,4 @@ async fn run_steps(
             Err(error) => return Ok(Err(error)),
         };
     }
-    // The member stops. Drop the unfinished job on the blocking pool, because that may wait for a flush.
-    let drop_job = |job: &mut Option<DefragmentJob>| drop(job.take());
-    background.run_step(throttle, Some(job), drop_job).await?;
-    Err(Status::STOPPED)
 }

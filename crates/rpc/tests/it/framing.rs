@@ -369,6 +369,32 @@ fn server_stop_ends_streams_at_once_but_lets_unary_calls_finish() {
 }
 
 #[test]
+fn server_stop_waits_for_a_running_call_but_not_for_silent_clients() {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    const PREFACE_AND_SETTINGS: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+    let server = TestServer::start(Options {
+        drain_ms: 3_600_000,
+        ..Options::default()
+    });
+    run(async {
+        let (client, _) = connect(server.addr).await;
+        let (running, mut send) = open(&client, "/etcdserverpb.KV/Txn").await;
+        // This response shows that the server has started the earlier call.
+        unary(&client, RANGE, b"x").await;
+        let mut silent = tokio::net::TcpStream::connect(server.addr).await.unwrap();
+        silent.write_all(PREFACE_AND_SETTINGS).await.unwrap();
+        silent.readable().await.unwrap();
+
+        server.begin_stop();
+        silent.read_to_end(&mut Vec::new()).await.unwrap();
+        send.send_data(framed(b"late"), true).unwrap();
+        let called = collect(running.await.unwrap()).await.unwrap();
+        assert_eq!(called.value(), "late");
+    });
+}
+
+#[test]
 fn server_stop_aborts_unfinished_calls_after_drain_time() {
     let server = TestServer::start(Options {
         drain_ms: 50,

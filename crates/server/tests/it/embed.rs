@@ -270,8 +270,8 @@ async fn stop_does_not_wait_for_an_idle_client() {
         let begun = Instant::now();
         server.stop().unwrap();
         fastest = fastest.min(begun.elapsed());
-        // A stop that waits for the client takes the whole second that running calls get.
-        if fastest < Duration::from_secs(1) {
+        // A stop that waits for the client takes the half second that it has to confirm.
+        if fastest < Duration::from_millis(500) {
             return;
         }
     }

@@ -112,8 +112,8 @@ impl<O: ReplySink + Send + 'static> SharedRaftLoop<O> {
             queue: raft_loop.queue.clone(),
             tick: raft_loop.tick,
             state: Mutex::new(Some(LoopState {
+                stopping: Stopping::new(raft_loop.peers.cluster.timeout),
                 raft_loop,
-                stopping: Stopping::default(),
                 exit_reason: None,
                 batch: InboxBatch::default(),
                 had_slow_inline_run: false,

@@ -7,12 +7,11 @@ use quorate_proto::MemberId;
 use super::{ExitReason, SHUTDOWN_GRACE_MS};
 use crate::report::operator_log::OperatorLog;
 
-/// Longest time that a stopping member waits for another leader.
-const TRANSFER_TIMEOUT_MS: u64 = 2_000;
-
 /// A stop in progress. Leadership is transferred first, if another member can become leader.
-#[derive(Default)]
 pub(super) struct Stopping {
+    /// Longest time that it waits for another leader. Source: etcd v3.7.1 server/etcdserver/server.go
+    /// `TryTransferLeadershipOnShutdown`.
+    transfer_timeout_ms: u64,
     /// True if all clients are gone, and this member may stop.
     has_no_clients: bool,
     /// Member that should become leader, and the time at which the transfer started.
@@ -22,6 +21,16 @@ pub(super) struct Stopping {
 }
 
 impl Stopping {
+    /// Creates the state of a member that was not asked to stop yet.
+    pub(super) fn new(transfer_timeout: Duration) -> Self {
+        Self {
+            transfer_timeout_ms: quorate_net::ms(transfer_timeout),
+            has_no_clients: false,
+            transfer: None,
+            transferred_at_ms: None,
+        }
+    }
+
     /// Returns true if a leadership transfer was started for the stop, also after it has finished.
     pub(super) fn is_transferring(&self) -> bool {
         self.transfer.is_some()
@@ -70,7 +79,7 @@ impl Stopping {
     ) -> Option<ExitReason> {
         let (to, began_ms) = self.transfer?;
         let took_ms = now_ms - began_ms;
-        let is_late = took_ms >= TRANSFER_TIMEOUT_MS;
+        let is_late = took_ms >= self.transfer_timeout_ms;
         if let Some(transferred_ms) = self.transferred_at_ms {
             // After the grace period, also wait until the proposals that other members have forwarded here are passed
             // on.

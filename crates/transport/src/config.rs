@@ -17,8 +17,8 @@ pub struct Config {
     pub min_cluster_version: String,
     /// URLs on which other members reach this one. They are sent with every request, for members that do not know this one yet.
     pub peer_urls: Vec<String>,
-    /// Election timeout. Opening a stream takes at most this long, from the dial to the response headers, and attempts are at
-    /// most half of it apart. So a repaired connection is used again within one election timeout. TLS adds two seconds.
+    /// Election timeout. The limits for a connection and for a response grow with it. Attempts to connect are at most this far
+    /// apart, so a repaired link is used again within one election timeout.
     pub election_timeout: Duration,
     /// Maximum time without received bytes. It applies to the body of a request, to an idle connection, and to a stream whose
     /// peer sends link heartbeats often enough. This member sends at least three link heartbeats in this time.
@@ -45,16 +45,18 @@ pub struct Config {
 ///
 /// Source: etcd v3.7.1 server/etcdserver/api/rafthttp/peer.go `DefaultConnReadTimeout`, `DefaultConnWriteTimeout`.
 pub(crate) const CONNECTION_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
-/// Maximum wait for the response to a POST request, a probe or a batch of lease requests, and for the rest of the response to a
-/// snapshot. It does not depend on the configured timeouts.
-///
-/// Source: etcd v3.7.1 server/etcdserver/api/rafthttp/snapshot_sender.go `snapResponseReadTimeout`. Differs from etcd, which has
-/// no limit for a peer that accepts a POST request or a probe but does not respond.
-pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of link heartbeats in the time after which a peer closes a silent stream.
 pub(crate) const HEARTBEATS_PER_TIMEOUT: u32 = 3;
 /// Minimum interval between link heartbeats, however short the read timeout is.
 const HEARTBEAT_INTERVAL_MIN: Duration = Duration::from_millis(1);
+
+/// Returns the time limit for a TCP connection to a peer.
+///
+/// Source: etcd v3.7.1 server/config/config.go `PeerDialTimeout`.
+#[must_use]
+pub fn dial_timeout(election_timeout: Duration) -> Duration {
+    Duration::from_secs(1) + election_timeout
+}
 
 impl Config {
     /// Returns the default settings, which are etcd's.
@@ -75,6 +77,15 @@ impl Config {
             checksums: true,
             local_address: None,
         }
+    }
+
+    /// Returns the time that a peer has to accept a stream, or to respond to a message, a probe, a snapshot or a batch of lease
+    /// requests. It is the timeout of a client's request.
+    ///
+    /// Source: etcd v3.7.1 server/config/config.go `ReqTimeout`. Differs from etcd, which has no limit for a peer that accepts the
+    /// connection for a stream, a message or a probe but does not respond.
+    pub(crate) fn response_timeout(&self) -> Duration {
+        Duration::from_secs(5) + 2 * self.election_timeout
     }
 
     /// Returns the interval between two link heartbeats: a third of the read timeout or of its default, whichever is shorter.

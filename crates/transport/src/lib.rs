@@ -147,7 +147,7 @@ mod version;
 // Re-exported because their types appear in public signatures.
 pub use {bytes, hyper, quorate_net, quorate_proto, tokio};
 
-pub use config::Config;
+pub use config::{Config, dial_timeout};
 pub use error::{Error, RejectReason};
 #[doc(hidden)]
 pub use image_directory::ImageDirectory;

@@ -19,7 +19,7 @@ use crate::metrics::Registry;
 use crate::outbound::{DialOptions, Pool};
 use crate::peer::{Peer, Remote};
 use crate::stream_writer::QUEUED_BYTES_MAX;
-use crate::{Config, Parts, Receiver, Service, SnapshotSource, SnapshotStore};
+use crate::{Config, Parts, Receiver, Service, SnapshotSource, SnapshotStore, dial_timeout};
 
 /// Maximum number of concurrent lease requests with a connection of their own. Additional ones wait.
 const LEASE_REQUESTS_MAX: usize = 64;
@@ -75,7 +75,8 @@ impl Shared {
         Self {
             pool: Arc::new(Pool::new(DialOptions {
                 dialer,
-                connect_timeout: config.election_timeout,
+                connect_timeout: dial_timeout(config.election_timeout),
+                attempt_delay: config.election_timeout.max(config.redial_interval),
                 write_timeout: config.write_timeout,
                 local_address: config.local_address,
                 tls,

@@ -22,8 +22,8 @@ use crate::Error;
 use crate::headers::{CHECKSUM, PEER_URLS, SERVER_VERSION, checksum_of};
 use crate::outbound::EXTENSION_PREFIX;
 
-/// Maximum time for receiving the headers of a request.
-const REQUEST_TIME_MAX: Duration = Duration::from_secs(1);
+/// Maximum time for receiving the headers of a request, and then its body.
+const REQUEST_TIME_MAX: Duration = crate::config::CONNECTION_TIMEOUT_DEFAULT;
 /// Largest body that is read before the response, in bytes. A connection that is closed with unread bytes is reset.
 const SKIPPED_BYTES_MAX: usize = 256 << 10;
 const NOT_STARTED: &str = "the member has not started";

@@ -69,6 +69,7 @@ impl PeerClient {
             dialer,
             tls,
             connect_timeout: timeout,
+            attempt_delay: timeout,
             write_timeout: timeout,
             local_address: from,
         };

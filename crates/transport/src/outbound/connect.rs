@@ -6,6 +6,7 @@ use quorate_net::{Socket, Stream};
 use rustix::net::sockopt;
 use tokio::net::{TcpStream, UnixStream};
 
+use super::attempts::first_success;
 use super::pool::DialOptions;
 use crate::Error;
 use crate::timeout::timeout;
@@ -58,7 +59,9 @@ pub(crate) async fn connect(
         *step = Step::Lookup;
         let addresses = options.dialer.resolve(url.authority()).await?;
         *step = Step::Connect;
-        let connecting = quorate_net::connect(addresses, options.local_address);
+        // The system repeats a lost SYN only after a second, and then ever more rarely.
+        let attempt = || quorate_net::connect(addresses.clone(), options.local_address);
+        let connecting = first_success(options.attempt_delay, usize::MAX, |_| attempt());
         let socket = timeout(options.connect_timeout, connecting)
             .await
             .ok_or(step.timed_out())??;

@@ -9,7 +9,6 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use super::pool::{PeerRequest, PeerResponse};
-use crate::config::RESPONSE_TIMEOUT;
 use crate::headers::{CHECKSUM, checksum_of, checksum_of_request};
 use crate::peer_state::PeerState;
 use crate::shared::Shared;
@@ -181,7 +180,8 @@ async fn send_lease_batch(
     batch: Vec<PendingLeaseRequest>,
 ) {
     let body = encode_requests(batch.iter().map(|(request, _)| *request));
-    let response = exchange(&shared, &peer, LEASE_TOPIC, body, RESPONSE_TIMEOUT).await;
+    let timeout = shared.config.response_timeout();
+    let response = exchange(&shared, &peer, LEASE_TOPIC, body, timeout).await;
     let answers = response.and_then(|answers| decode_responses(answers, batch.len()));
     match answers {
         Ok(answers) => {

@@ -1,4 +1,5 @@
 //! Outgoing connections: streams that this member reads, posted messages and snapshots, probes and other requests.
+mod attempts;
 mod body;
 mod client;
 mod connect;

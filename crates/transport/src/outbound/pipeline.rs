@@ -1,5 +1,6 @@
 //! Sends messages as single POST requests while a peer has no stream open.
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderValue};
@@ -12,7 +13,6 @@ use tokio::sync::{Mutex, mpsc};
 use super::pool::{PeerRequest, PeerResponse};
 use super::stream::parse_rejection;
 use crate::Error;
-use crate::config::RESPONSE_TIMEOUT;
 use crate::headers::{CLUSTER_ID, checksum_of, set_checksum};
 use crate::peer_state::PeerState;
 use crate::shared::Shared;
@@ -26,6 +26,9 @@ pub(crate) const PIPELINE_CONNECTIONS: usize = 4;
 ///
 /// Source: etcd v3.7.1 server/etcdserver/api/rafthttp/pipeline.go `pipelineBufSize`.
 const QUEUED_MESSAGES_MAX: usize = 64;
+
+/// Rate of a slow link, in bytes per millisecond. A message gets the time that it needs there, in addition to that for its response.
+const SLOW_LINK_BYTES_PER_MS: u64 = 16;
 
 /// Maximum size of a response in bytes.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
@@ -102,13 +105,14 @@ async fn post(shared: &Shared, peer: &PeerState, message: &Message) -> Result<us
     if shared.config.checksums {
         set_checksum(&mut headers, checksum_of(&body));
     }
+    let transfer_time = Duration::from_millis(bytes as u64 / SLOW_LINK_BYTES_PER_MS);
     let call = PeerRequest {
         method: Method::POST,
         path: "/raft".to_owned(),
         headers,
         body,
         idempotent: message.r#type() != MessageType::MsgProp,
-        timeout: RESPONSE_TIMEOUT,
+        timeout: shared.config.response_timeout() + transfer_time,
         response_bytes_max: RESPONSE_BYTES_MAX,
     };
     let url = peer.picker.pick();

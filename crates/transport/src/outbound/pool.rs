@@ -82,6 +82,8 @@ pub(crate) struct DialOptions {
     pub(crate) dialer: Dialer,
     /// Maximum time for connecting, without the lookup and the TLS handshake.
     pub(crate) connect_timeout: Duration,
+    /// Time after which another attempt to connect starts beside a slow one.
+    pub(crate) attempt_delay: Duration,
     /// Maximum time for which a write may be blocked.
     pub(crate) write_timeout: Duration,
     /// Local address. The system chooses one if this is `None`.

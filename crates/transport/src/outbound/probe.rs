@@ -7,7 +7,6 @@ use http::{HeaderMap, Method, StatusCode};
 
 use super::pool::PeerRequest;
 use crate::Error;
-use crate::config::RESPONSE_TIMEOUT;
 use crate::json;
 use crate::peer_state::PeerState;
 use crate::shared::Shared;
@@ -37,7 +36,7 @@ pub(crate) async fn run_probe(shared: Arc<Shared>, peer: Arc<PeerState>) {
         tokio::time::sleep(shared.config.probe_interval).await;
         let urls = peer.picker.all();
         let url = &urls[url_index as usize % urls.len()];
-        let probed = probe(&shared, url, RESPONSE_TIMEOUT).await;
+        let probed = probe(&shared, url).await;
         peer.counters.record_probe(probed.as_ref().ok().copied());
         let may_log = |line| shared.log_limiter.allow(line, peer.id.0);
         if probed.is_ok() {
@@ -78,18 +77,14 @@ fn has_clock_drift(round_trip: Duration, difference_ns: i64) -> bool {
 }
 
 /// Sends one probe. Returns the round-trip time, and the nanoseconds by which the peer's clock is ahead.
-pub(super) async fn probe(
-    shared: &Shared,
-    url: &PeerUrl,
-    time_max: Duration,
-) -> Result<(Duration, i64), Error> {
+pub(super) async fn probe(shared: &Shared, url: &PeerUrl) -> Result<(Duration, i64), Error> {
     let call = PeerRequest {
         method: Method::GET,
         path: "/raft/probing".to_owned(),
         headers: HeaderMap::new(),
         body: Bytes::new(),
         idempotent: true,
-        timeout: time_max,
+        timeout: shared.config.response_timeout(),
         response_bytes_max: RESPONSE_BYTES_MAX,
     };
     let began = Instant::now();

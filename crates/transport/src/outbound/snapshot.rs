@@ -22,7 +22,6 @@ use super::pipeline::check_response;
 use super::pool::{PeerResponse, build_request, read_whole};
 use crate::Error;
 use crate::codec::encode_message;
-use crate::config::RESPONSE_TIMEOUT;
 use crate::headers::{TRAILING, set_checksum};
 use crate::metrics::Gauge;
 use crate::peer_state::PeerState;
@@ -253,7 +252,8 @@ async fn post(
         }
     };
     let (parts, body) = answer.into_parts();
-    let body = timeout(RESPONSE_TIMEOUT, read_whole(body, RESPONSE_BYTES_MAX))
+    let reading = read_whole(body, RESPONSE_BYTES_MAX);
+    let body = timeout(shared.config.response_timeout(), reading)
         .await
         .unwrap_or(Err(Error::TimedOut("the response is incomplete")))?;
     let reply = PeerResponse {

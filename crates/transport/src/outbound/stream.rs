@@ -12,6 +12,7 @@ use hyper::client::conn::http1::SendRequest;
 use quorate_proto::raftpb::{Message, MessageType};
 use tokio::time::Instant;
 
+use super::attempts::first_success;
 use super::body::RequestBody;
 use super::gone::{is_refusal, report_if_gone};
 use super::heartbeat_monitor::HeartbeatMonitor;
@@ -19,7 +20,7 @@ use super::pool::{PeerResponse, build_request, read_whole};
 use super::probe::probe;
 use crate::Error;
 use crate::codec::{ChecksummedDecoder, Decoder, StreamKind};
-use crate::config::{CONNECTION_TIMEOUT_DEFAULT, RESPONSE_TIMEOUT};
+use crate::config::CONNECTION_TIMEOUT_DEFAULT;
 use crate::headers::{
     CLUSTER_ID, CRC32, RAFT_TO, SERVER_VERSION, checksum_in, set_checksum, version_in,
 };
@@ -147,25 +148,44 @@ async fn open_stream(
     peer: &PeerState,
     kind: StreamKind,
 ) -> Result<OpenedStream, Error> {
-    let url = peer.picker.pick();
-    let opened = async {
-        let sender = shared.pool.dial(&url).await?;
-        let request = request_stream(shared, peer, kind, &url, sender);
-        timeout(response_timeout(shared), request)
-            .await
-            .ok_or(Error::TimedOut("no stream"))?
-    };
-    let opened = opened.await;
+    let dial = |url: PeerUrl| async move { shared.pool.dial(&url).await };
+    let (url, sender) = try_urls(shared, peer, dial).await?;
+    let request = request_stream(shared, peer, kind, &url, sender);
+    let opened = timeout(shared.config.response_timeout(), request).await;
+    let opened = opened.unwrap_or(Err(Error::TimedOut("no stream")));
     if opened.is_err() {
         peer.picker.mark_unreachable(&url);
     }
     opened
 }
 
-/// Returns the time that a peer has to accept a stream or to answer a probe. An election timeout alone would be too
-/// short for a busy peer.
-fn response_timeout(shared: &Shared) -> Duration {
-    RESPONSE_TIMEOUT.max(shared.config.election_timeout)
+/// Makes an attempt at the selected URL of the peer, and while that is slow, at its other URLs too. Selects the URL that succeeds,
+/// and returns it with the result. After a failure it selects the next URL.
+async fn try_urls<T, F: Future<Output = Result<T, Error>>>(
+    shared: &Shared,
+    peer: &PeerState,
+    attempt: impl Fn(PeerUrl) -> F,
+) -> Result<(PeerUrl, T), Error> {
+    let selected = peer.picker.pick();
+    let mut urls = peer.picker.all();
+    let first = urls.iter().position(|url| *url == selected);
+    urls.rotate_left(first.unwrap_or(0));
+    let attempt_at = |turn: usize| {
+        let result = attempt(urls[turn].clone());
+        async move { Ok((turn, result.await?)) }
+    };
+    match first_success(shared.pool.dial.attempt_delay, urls.len(), attempt_at).await {
+        Ok((turn, value)) => {
+            for slow in &urls[..turn] {
+                peer.picker.mark_unreachable(slow);
+            }
+            Ok((urls[turn].clone(), value))
+        }
+        Err(error) => {
+            peer.picker.mark_unreachable(&selected);
+            Err(error)
+        }
+    }
 }
 
 /// Requests a stream on `sender`, and checks the response. Records the peer's version and whether it is a Quorate
@@ -436,11 +456,10 @@ async fn next_data(body: &mut Incoming) -> Result<Bytes, Error> {
 async fn wait_for_probe_response(shared: &Shared, peer: &PeerState) {
     loop {
         let began = Instant::now();
-        let url = peer.picker.pick();
-        if probe(shared, &url, response_timeout(shared)).await.is_ok() {
+        let probe_at = |url: PeerUrl| async move { probe(shared, &url).await };
+        if try_urls(shared, peer, probe_at).await.is_ok() {
             return;
         }
-        peer.picker.mark_unreachable(&url);
         tokio::time::sleep_until(began + shared.config.election_timeout / 2).await;
     }
 }

@@ -215,6 +215,45 @@ fn corrupt_or_lost_bytes_are_never_delivered_as_messages() {
     pair.assert_received_as_sent(data);
 }
 
+/// Returns the URL of a listener that ignores attempts to connect because its backlog is full, with the sockets that keep it so.
+async fn silent_url() -> (String, (TcpListener, Vec<TcpStream>)) {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let listener = socket.listen(1).unwrap();
+    let address = listener.local_addr().unwrap();
+    let connect = || TcpStream::connect_timeout(&address, Duration::from_millis(200)).ok();
+    let waiting = Vec::from_iter(std::iter::from_fn(connect));
+    (format!("http://{address}"), (listener, waiting))
+}
+
+#[test]
+fn connection_may_take_a_second_more_than_the_election_timeout() {
+    let runtime = runtime();
+    let config = Config {
+        election_timeout: Duration::from_millis(100),
+        ..config(1)
+    };
+    let one = TestMember::start(&runtime, config);
+    let (url, _sockets) = runtime.block_on(silent_url());
+    let began = std::time::Instant::now();
+    let request = one.transport.versions_of(vec![url], Duration::MAX);
+    let error = runtime.block_on(request).unwrap_err();
+    assert_eq!(error.to_string(), "timed out: no connection");
+    assert!(began.elapsed() >= Duration::from_millis(1_100));
+}
+
+#[test]
+fn next_peer_url_is_used_if_the_first_is_silent() {
+    let runtime = runtime();
+    let one = TestMember::start(&runtime, config(1));
+    let two = TestMember::start(&runtime, config(2));
+    let (url, _sockets) = runtime.block_on(silent_url());
+    two.add(&one);
+    let urls = [url, two.url.clone()];
+    one.transport.add_peer(MemberId(2), &urls).unwrap();
+    wait_for_links(&runtime, &[&one, &two]);
+}
+
 #[test]
 fn peer_urls_are_tried_in_turn_and_can_be_updated() {
     let runtime = runtime();

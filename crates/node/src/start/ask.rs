@@ -11,13 +11,13 @@ use quorate_core::Thresholds;
 use quorate_net::{Dialer, Listener, RuntimeThread, unix_time_ms};
 use quorate_proto::{ClusterId, MemberId};
 use quorate_tls::ClientTls;
-use quorate_transport::{Newcomer, PeerClient, serve_as_newcomer};
+use quorate_transport::{Newcomer, PeerClient, dial_timeout, serve_as_newcomer};
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
 use super::{Answer, Inquiry};
 use crate::config::Config;
-use crate::peers::{ANSWER_TIMEOUT, HANDSHAKE_TOPIC, ask_member, encode_summary};
+use crate::peers::{HANDSHAKE_TOPIC, ask_member, encode_summary};
 
 pub(super) const SHORT_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -60,11 +60,11 @@ impl<'a> Asker<'a> {
         self.runtime.block_on(request)
     }
 
-    /// Returns a client whose connections take at most `timeout`.
-    pub(crate) fn client(&self, timeout: Duration) -> PeerClient {
+    /// Returns a client that gives up on a connection when a running member would.
+    pub(crate) fn client(&self) -> PeerClient {
         PeerClient::with_dialer(
             self.dialer.clone(),
-            timeout,
+            dial_timeout(self.config.election_timeout()),
             self.config.links.local_address,
             Some(self.tls.clone()),
         )
@@ -76,7 +76,7 @@ impl<'a> Asker<'a> {
         &self,
         members: impl IntoIterator<Item = &'m Vec<String>>,
     ) {
-        let client = self.client(ANSWER_TIMEOUT);
+        let client = self.client();
         self.block_on(join_all(
             members
                 .into_iter()
@@ -139,7 +139,7 @@ impl<'a> Asker<'a> {
         timeout: Duration,
         is_enough: impl Fn(&Answer) -> bool,
     ) -> Vec<Answer> {
-        let client = self.client(timeout);
+        let client = self.client();
         let sender = self.sender(MemberId(0), ClusterId(0));
         let mut answers = self.block_on(async {
             let mut requests = JoinSet::new();

@@ -42,7 +42,7 @@ impl<'a> Rows<'a> {
     ) -> Result<Self, Error> {
         let mut rows = Self {
             asker,
-            client: asker.client(asker.config.election_timeout()),
+            client: asker.client(),
             sender: asker.sender(MemberId(own.member_id), ClusterId(own.cluster_id)),
             urls,
             goes_on,

@@ -84,7 +84,7 @@ async fn drive(mut first_start: FirstStart, asker: &Asker<'_>) -> Result<Start, 
             },
             Step::Ask(question, timeout_ms) => {
                 let timeout = Duration::from_millis(timeout_ms);
-                requests.spawn(ask(asker.client(timeout), question, timeout));
+                requests.spawn(ask(asker.client(), question, timeout));
                 continue;
             }
             Step::Wait(None) => requests.join_next().await,

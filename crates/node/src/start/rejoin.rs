@@ -13,7 +13,6 @@ use crate::data_dir::bootstrap::Start;
 use crate::healing::rejoin::Request;
 use crate::healing::rejoin::voter::REJOIN_TOPIC;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest time for a voter's response, in timeouts of requests: it reads, asks the others, and makes two changes.
 const VOTER_TIMEOUTS: u64 = 4;
 
@@ -75,7 +74,7 @@ fn ask_voter(
     voter: &Voter,
     request: &Request,
 ) -> Result<MemberListResponse, Error> {
-    let client = asker.client(CONNECT_TIMEOUT);
+    let client = asker.client();
     let sender = asker.sender(MemberId(0), voter.cluster_id);
     let request_ms = quorate_core::request_timeout_ms(ms(asker.config.election_timeout()));
     let timeout = Duration::from_millis(VOTER_TIMEOUTS * request_ms);

@@ -58,7 +58,7 @@ pub(crate) fn enrol(
 /// A refusal ends the attempt. A voter that is unreachable or does not support the request is skipped.
 async fn attempt(asker: &Asker<'_>, urls: &[String]) -> Attempt {
     let config = asker.config;
-    let client = asker.client(asker.config.election_timeout());
+    let client = asker.client();
     let (cluster_id, members) = match client.members(urls, TIMEOUT).await {
         Ok((_, members)) if members.is_empty() => {
             return Attempt::Failed("the member has not started".to_owned());

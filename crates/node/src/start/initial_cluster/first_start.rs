@@ -3,7 +3,7 @@
 //! | start | questions | ends |
 //! |---|---|---|
 //! | founds | all others at once, for their members | when they have responded, or their time is over |
-//! | joins | one after the other for their members, until one lists this member as new; then all at once for the version | after the last |
+//! | joins | one after the other for their members, without waiting for a slow one, until one lists this member as new; then all at once for the version | after the last |
 //!
 //! Source: etcd v3.7.1 server/etcdserver/bootstrap.go bootstrapNewClusterNoWAL, bootstrapExistingClusterNoWAL. Differs from
 //! etcd, which trusts the first response. Its sender may have lost its data too, or may not have applied the addition yet.
@@ -25,6 +25,8 @@ const LATE_TIMEOUT_MS: u64 = 200;
 /// Milliseconds in which a member of a running cluster must respond with its member list. Source: etcd v3.7.1
 /// server/etcdserver/cluster_util.go.
 const MEMBERS_TIMEOUT_MS: u64 = 10_000;
+/// Milliseconds after which a joining member asks the next one for its list, although the previous one has not responded.
+const NEXT_MEMBER_DELAY_MS: u64 = 250;
 /// Oldest cluster version that this member can join. Source: etcd v3.7.1 api/version/version.go MinClusterVersion.
 const MIN_CLUSTER_VERSION: (u32, u32) = (3, 0);
 
@@ -86,6 +88,8 @@ pub struct FirstStart {
     questions: VecDeque<Question>,
     /// Number of questions that were sent and have no response yet.
     open_questions: usize,
+    /// Time at which the last question was sent.
+    asked_ms: u64,
     /// IDs of the members that have run at this one's peer URLs, as far as the lists show.
     used_ids: BTreeSet<MemberId>,
 }
@@ -139,6 +143,7 @@ impl FirstStart {
             phase,
             questions: urls.into_iter().map(Question::Members).collect(),
             open_questions: 0,
+            asked_ms: 0,
             used_ids: BTreeSet::new(),
         }
     }
@@ -147,11 +152,15 @@ impl FirstStart {
     /// bootstraps goes ahead at its deadline even if some have not responded.
     pub fn poll(&mut self, now_ms: u64) -> Step {
         let is_founding = matches!(self.phase, Phase::Founding { .. });
-        // A joining member asks for member lists one at a time. All other questions are sent at once.
-        let is_sequential = matches!(self.phase, Phase::FindingId(_));
-        let may_ask = !is_sequential || self.open_questions == 0;
-        if may_ask && let Some(question) = self.questions.pop_front() {
+        // A joining member asks for member lists in turn. All other questions are sent at once.
+        let has_next_turn = matches!(self.phase, Phase::FindingId(_)) && !self.questions.is_empty();
+        let next_turn_ms = self.asked_ms + NEXT_MEMBER_DELAY_MS;
+        if has_next_turn && self.open_questions > 0 && now_ms < next_turn_ms {
+            return Step::Wait(Some(next_turn_ms));
+        }
+        if let Some(question) = self.questions.pop_front() {
             self.open_questions += 1;
+            self.asked_ms = now_ms;
             let timeout_ms = match question {
                 Question::Members(_) if is_founding => BOOTSTRAP_TIMEOUT_MS,
                 Question::Members(_) => MEMBERS_TIMEOUT_MS,
@@ -242,7 +251,13 @@ impl FirstStart {
                     self.check_versions(member_id, cluster);
                 }
             }
-            Phase::CheckingVersions(_) | Phase::Refused(_) => {}
+            // The list of a slow member may still show that this one has run before.
+            Phase::CheckingVersions(candidate) => {
+                if cluster.cluster_id == candidate.cluster.cluster_id {
+                    cluster.check_not_bootstrapped(candidate.member_id.0, &[])?;
+                }
+            }
+            Phase::Refused(_) => {}
         }
         Ok(())
     }
@@ -367,7 +382,7 @@ mod tests {
                 Step::Done(start) => return Ok(MemberId(start?.identity().unwrap().member_id)),
             };
             if matches!(response, Response::Members(_) | Response::Failed) {
-                assert_eq!(start.poll(0), Step::Wait(None));
+                assert!(matches!(start.poll(0), Step::Wait(_)));
             }
             respond(&mut start, 0, response);
         }
@@ -399,6 +414,40 @@ mod tests {
     #[test]
     fn joining_member_asks_next_member_if_first_one_does_not_list_it() {
         assert_eq!(join("abc", &["BC", "BCa"], "3.7.0"), Ok(MemberId(3)));
+    }
+
+    /// Returns the joining member `a` after `c` has responded to all its questions, and `b` to none.
+    fn join_with_silent_member() -> FirstStart {
+        let mut start = FirstStart::join(settings("abc"));
+        let ask = |name| Step::Ask(Question::Members(url(name)), 10_000);
+        assert_eq!(start.poll(0), ask('b'));
+        assert_eq!(start.poll(0), Step::Wait(Some(250)));
+        assert_eq!(start.poll(250), ask('c'));
+        respond(&mut start, 260, Response::Members(cluster("BCa")));
+        assert!((0..4).all(|_| matches!(start.poll(260), Step::Ask(..))));
+        respond(&mut start, 270, Response::Downgrade(false));
+        respond(&mut start, 270, Response::ClusterVersion("3.7.0".into()));
+        start
+    }
+
+    #[test]
+    fn joining_member_waits_only_once_for_a_silent_member() {
+        let mut start = join_with_silent_member();
+        for _ in 0..3 {
+            assert_eq!(start.poll(270), Step::Wait(None));
+            respond(&mut start, 2_260, Response::Failed);
+        }
+        assert!(matches!(start.poll(2_260), Step::Done(Ok(_))));
+    }
+
+    #[test]
+    fn late_list_stops_a_joining_member_that_has_run_before() {
+        let mut start = join_with_silent_member();
+        respond(&mut start, 900, Response::Members(cluster("BCA")));
+        let Step::Done(Err(error)) = start.poll(900) else {
+            panic!("it joins");
+        };
+        assert_eq!(error.to_string(), "member 3 has already been bootstrapped");
     }
 
     #[test]

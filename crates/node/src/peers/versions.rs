@@ -1,19 +1,19 @@
 //! Requests for the versions of the other members.
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use quorate_transport::Error;
 
 use crate::peers::{ClusterClient, UnansweredRequests};
 use crate::queue::Event;
 
-/// Longest time for a member to respond with its version. Source: etcd v3.7.1 monitorVersionInterval, less a second.
-const VERSIONS_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Requests the versions of all other members, and passes them to the raft loop.
+/// Requests the versions of all other members, and passes them to the raft loop. Each has the time of a request.
+///
+/// Source: etcd v3.7.1 server/etcdserver/adapters.go `GetMembersVersions`.
 pub(super) async fn ask(cluster: ClusterClient, unanswered: UnansweredRequests) {
     let requests = Vec::from_iter(cluster.other_members().into_iter().map(|(id, urls)| {
         let transport = cluster.transport.clone();
-        let request = async move { transport.versions_of(urls, VERSIONS_TIMEOUT).await };
+        let timeout = cluster.timeout;
+        let request = async move { transport.versions_of(urls, timeout).await };
         (id, tokio::spawn(request))
     }));
     let mut versions = Vec::new();

@@ -18,14 +18,16 @@ const RECONNECT_MIN: Duration = Duration::from_millis(50);
 const RECONNECT_MAX: Duration = Duration::from_secs(1);
 /// Time after which the next endpoint is dialed in parallel, if the current one has not connected.
 const CONNECTION_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
-/// Time that one of several endpoints has for its first response. After it, the others are dialed again.
-const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time after which the endpoints are dialed again, beside the dials that still wait.
+const ROUND_TIME: Duration = Duration::from_secs(5);
+/// Time that an endpoint has to report its fitness.
+const FITNESS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time for which a fit endpoint is awaited if an unfit one has responded.
 const SEARCH_TIME: Duration = Duration::from_secs(1);
-/// Time that the only endpoint has for its first response.
+/// Time that an endpoint has for its first response.
 ///
 /// Source: grpc-go v1.82.1 clientconn.go `minConnectTimeout`.
-const ONLY_RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// An endpoint that has responded.
 struct Dialed {
@@ -46,8 +48,9 @@ impl Client {
         }
         let dial = async {
             let mut pause = RECONNECT_MIN;
+            let mut dials = JoinSet::new();
             loop {
-                if let Some(dialed) = self.dial(deadline).await {
+                if let Some(dialed) = self.dial(&mut dials, deadline).await {
                     return Ok(dialed);
                 }
                 tokio::time::sleep(pause).await;
@@ -65,19 +68,24 @@ impl Client {
     }
 
     /// Dials the endpoints in turn, and returns the index and the channel of the first that is fit. A slow endpoint does
-    /// not hold up the others. If none is fit, returns the best of those that respond; `None` if all have failed.
-    async fn dial(&self, deadline: Deadline) -> Option<(usize, Opened)> {
+    /// not hold up the others. If none is fit, returns the best of those that respond; `None` if all have failed
+    /// or are still silent after `ROUND_TIME`. The silent ones stay in `dials`.
+    async fn dial(
+        &self,
+        dials: &mut JoinSet<Result<Dialed, ConnectError>>,
+        deadline: Deadline,
+    ) -> Option<(usize, Opened)> {
         let count = self.settings.endpoints.len();
         let first = *self.next.borrow();
         let mut undialed = (0..count).map(|turn| (first + turn) % count);
-        let mut dials = JoinSet::new();
+        let round_ends = Instant::now() + ROUND_TIME;
         let mut best: Option<Dialed> = None;
         // Set once an unfit endpoint has responded.
         let mut search_until = None;
         while search_until.is_none_or(|until| Instant::now() < until) {
             if let Some(at) = undialed.next() {
                 dials.spawn(dial_one(self.settings.clone(), at));
-            } else if dials.is_empty() {
+            } else if dials.is_empty() || Instant::now() >= round_ends {
                 break;
             }
             // The next endpoint is dialed after a short delay, or as soon as a dial ends.
@@ -138,15 +146,17 @@ async fn dial_one(settings: Settings, at: usize) -> Result<Dialed, ConnectError>
     // The first endpoint of the list decides whether the others use TLS, except that `https` and `unixs` always do.
     let endpoint = Endpoint::parse(&endpoints[at]).following(&Endpoint::parse(&endpoints[0]));
     let is_only = endpoints.len() == 1;
-    let limit = match is_only {
-        true => ONLY_RESPONSE_TIMEOUT,
-        false => FIRST_RESPONSE_TIMEOUT,
-    };
-    let opened = channel::open(endpoint, &settings, limit, Reconnect::Never).await?;
+    let opened = channel::open(
+        endpoint,
+        &settings,
+        FIRST_RESPONSE_TIMEOUT,
+        Reconnect::Never,
+    )
+    .await?;
     let fitness = match is_only {
         true => Fitness::Fit,
         false => {
-            let probe = timeout(limit, fitness::probe(opened.channel.clone()));
+            let probe = timeout(FITNESS_TIMEOUT, fitness::probe(opened.channel.clone()));
             probe.await.unwrap_or(Fitness::Leaderless)
         }
     };

@@ -18,6 +18,7 @@ pub(crate) mod damage;
 mod database_names;
 mod layouts;
 mod lost_paths;
+mod lost_streams;
 mod mounts;
 mod smb;
 

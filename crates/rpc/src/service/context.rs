@@ -18,6 +18,7 @@ use quorate_mvcc::validate::Limits;
 use quorate_mvcc::{Reader, WatchOptions};
 use quorate_proto::Decodable;
 use quorate_proto::etcdserverpb::ResponseHeader;
+use tokio::sync::futures::Notified;
 use tokio::time::sleep;
 
 use super::Extras;
@@ -47,6 +48,11 @@ const APPLY_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Shortest and longest interval at which a token polls for the log index that it needs.
 const TOKEN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 const TOKEN_POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
+
+/// Time after which a member without files refuses a new stream.
+///
+/// Source: etcd v3.7.1 client/v3/watch.go `maxBackoff`.
+const REFUSAL_DELAY: Duration = Duration::from_millis(100);
 
 /// Options of the services.
 #[derive(Clone, Debug)]
@@ -118,7 +124,10 @@ pub(crate) struct Context {
     commit_watchdog: CommitWatchdog,
     swept_ms: Cell<u64>,
     is_stopping: Cell<bool>,
-    wait_for_stop: tokio::sync::Notify,
+    /// True if the member had no files at the last check.
+    is_suspended: Cell<bool>,
+    /// Notified when the member stops, loses its files or gets them back.
+    refusal_changed: tokio::sync::Notify,
 }
 
 impl Context {
@@ -187,7 +196,8 @@ impl Context {
             commit_watchdog: CommitWatchdog::default(),
             swept_ms: Cell::new(0),
             is_stopping: Cell::new(false),
-            wait_for_stop: tokio::sync::Notify::new(),
+            is_suspended: Cell::new(false),
+            refusal_changed: tokio::sync::Notify::new(),
         })
     }
 
@@ -405,9 +415,10 @@ impl Context {
     }
 
     /// Runs the periodic work that is due: deadlines of waiting writes, reports of refusals, timers of the watch hub,
-    /// watchdogs, gauges, and the removal of expired tokens and of replaced stores.
+    /// watchdogs, the check for lost files, gauges, and the removal of expired tokens and of replaced stores.
     pub(crate) fn tick(&self, now_ms: u64) {
         self.raft_client.tick();
+        self.check_suspension();
         self.metrics.report_refusals(now_ms);
         self.tick_watch_hub(now_ms);
         if now_ms >= self.swept_ms.get() + TOKEN_SWEEP_MS {
@@ -498,7 +509,7 @@ impl Context {
     /// Notifies all streams that the member stops serving.
     pub(crate) fn stop(&self) {
         self.is_stopping.set(true);
-        self.wait_for_stop.notify_waiters();
+        self.refusal_changed.notify_waiters();
     }
 
     /// Returns true until the member stops serving.
@@ -506,11 +517,49 @@ impl Context {
         !self.is_stopping.get()
     }
 
-    /// Waits until the member stops serving.
-    pub(crate) async fn stopping(&self) {
-        if self.is_serving() {
-            self.wait_for_stop.notified().await;
+    /// Returns true if the member has lost its files. Notifies the streams if that has changed.
+    pub(crate) fn check_suspension(&self) -> bool {
+        let is_suspended = self.handles.view.suspension().is_some();
+        if self.is_suspended.replace(is_suspended) != is_suspended {
+            self.refusal_changed.notify_waiters();
         }
+        is_suspended
+    }
+
+    /// Returns the status that sends a waiting client to another member, if this one stops or has lost its files. In both cases
+    /// the change that the client waits for would never arrive here.
+    pub(crate) fn refusal(&self) -> Option<Status> {
+        if self.is_stopping.get() {
+            return Some(Status::STOPPED);
+        }
+        self.check_suspension().then_some(Status::BEHIND)
+    }
+
+    /// Returns a future that is ready after the next change of [`Self::refusal`].
+    pub(crate) fn refusal_changed(&self) -> Notified<'_> {
+        self.refusal_changed.notified()
+    }
+
+    /// Waits until there is a [`Self::refusal`], and returns it.
+    pub(crate) async fn wait_for_refusal(&self) -> Status {
+        loop {
+            if let Some(status) = self.refusal() {
+                return status;
+            }
+            self.refusal_changed().await;
+        }
+    }
+
+    /// Fails if a new stream or wait must go to another member. A member without files stays, so it delays its refusal: a client
+    /// that has no other endpoint, and no backoff, would spin.
+    pub(crate) async fn admit_wait(&self) -> Result<(), Status> {
+        let Some(status) = self.refusal() else {
+            return Ok(());
+        };
+        if self.is_serving() {
+            sleep(REFUSAL_DELAY).await;
+        }
+        Err(status)
     }
 
     /// Waits until there has been no leader for three election timeouts.

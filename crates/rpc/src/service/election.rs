@@ -124,10 +124,7 @@ pub(super) async fn observe(
     let queue = KeyQueue::new(&request.name);
     let mut caller = Caller::new(context, &call);
     let observed = ObservedCall::begin(context, Method::ElectionObserve, call, body);
-    tokio::select! {
-        ended = send_leaders(&mut caller, observed, &queue, &outbound) => ended,
-        () = context.stopping() => Err(Status::STOPPED),
-    }
+    send_leaders(&mut caller, observed, &queue, &outbound).await
 }
 
 /// Sends the key-value of each leader of the election, and its changes, until a read or a send fails.

@@ -20,11 +20,11 @@ fn status_message(status: ServingStatus) -> Message {
     })
 }
 
-/// Returns `Serving`, unless the member stops, or defragments and is configured to report that.
+/// Returns `Serving`, unless the member stops, has lost its files, or defragments and is configured to report that.
 fn status_now(context: &Context) -> ServingStatus {
     let reports_defragment = context.options.unhealthy_while_defragmenting;
     let is_unhealthy = reports_defragment && context.registry.maintenance().is_defragmenting();
-    if context.is_serving() && !is_unhealthy {
+    if context.refusal().is_none() && !is_unhealthy {
         ServingStatus::Serving
     } else {
         ServingStatus::NotServing
@@ -71,16 +71,19 @@ pub(super) async fn watch(
     };
     let mut sent = status();
     outbound.send(status_message(sent)).await?;
-    while context.is_serving() {
+    loop {
+        let current = status();
+        if current != sent {
+            sent = current;
+            outbound.send_now(status_message(sent))?;
+        }
+        if !context.is_serving() {
+            return Err(Status::STOPPED);
+        }
         tokio::select! {
-            () = context.stopping() => {}
+            () = context.refusal_changed() => {}
             // Defragmentations send no notification, so they must be polled for if they change the status.
             () = tokio::time::sleep(STATUS_POLL_INTERVAL), if context.options.unhealthy_while_defragmenting => {}
         }
-        if status() != sent {
-            sent = status();
-            outbound.send_now(status_message(sent))?;
-        }
     }
-    Err(Status::STOPPED)
 }

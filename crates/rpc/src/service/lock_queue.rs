@@ -208,7 +208,7 @@ impl Caller {
         let mut delete_on_drop = DeleteOnDrop(Some((self, entry)));
         let result = tokio::select! {
             result = self.wait_for_position(queue, entry) => result,
-            () = self.context.stopping() => Err(Status::STOPPED),
+            status = self.context.wait_for_refusal() => Err(status),
         };
         // The caller has not gone away, so the guard is disarmed.
         delete_on_drop.0 = None;
@@ -276,9 +276,12 @@ impl Caller {
 }
 
 /// Changes the code of a status to `Unknown` and keeps its text, as etcd's lock and election services do. Only
-/// "context canceled" and "context deadline exceeded" keep their codes.
+/// "context canceled", "context deadline exceeded" and the refusal that sends a client to another member keep their codes.
 fn without_code(status: Status) -> Status {
-    if status == Status::CONTEXT_CANCELED || status == Status::CONTEXT_DEADLINE_EXCEEDED {
+    if status == Status::CONTEXT_CANCELED
+        || status == Status::CONTEXT_DEADLINE_EXCEEDED
+        || status == Status::BEHIND
+    {
         return status;
     }
     Status::new(Code::Unknown, status.message().to_owned())
@@ -312,5 +315,6 @@ mod tests {
         assert_eq!(status.message(), "etcdserver: requested lease not found");
         let status = Status::CONTEXT_DEADLINE_EXCEEDED;
         assert_eq!(without_code(status.clone()), status);
+        assert_eq!(without_code(Status::BEHIND), Status::BEHIND);
     }
 }

@@ -202,9 +202,41 @@ fn admit(
     }
     context.metrics.client_request(is_stream, &version);
     if call.metadata.has_leader && !context.has_leader() {
+        // Clients give up after "no leader", although the other members may have one. Only a health check asks about this member.
+        if method != Method::HealthCheck && context.check_suspension() {
+            return Err(Status::BEHIND);
+        }
         return Err(Status::NO_LEADER);
     }
     Ok(())
+}
+
+/// Returns true for a stream that ends when the member stops or loses its files. Other streams end by themselves, or report that.
+///
+/// The only voter renews leases without its files too. Its clients have no other member, and would lose their leases.
+fn is_sent_away(context: &Context, method: Method) -> bool {
+    let view = &context.handles.view;
+    match method {
+        Method::WatchWatch | Method::ElectionObserve => true,
+        Method::LeaseKeepAlive => {
+            let members = view.members();
+            let mut voters = members.iter().filter(|member| !member.is_learner);
+            voters.any(|voter| voter.id != view.member_id().0)
+        }
+        _ => false,
+    }
+}
+
+/// Waits until a running stream must go to another member, and returns its status.
+async fn wait_until_sent_away(context: &Context, method: Method) -> Status {
+    loop {
+        if let Some(status) = context.refusal()
+            && is_sent_away(context, method)
+        {
+            return status;
+        }
+        context.refusal_changed().await;
+    }
 }
 
 /// Passes a unary call to the handler of its method. Fails if the call is rejected at once. A call of Quorate's own
@@ -293,8 +325,8 @@ impl Service for Services {
         insight::observe_unary(&self.context, method, call, body)
     }
 
-    /// Admits a stream and runs its handler. If the client requires a leader, the stream ends once there has been none
-    /// for several election timeouts.
+    /// Admits a stream and runs its handler. An endless stream ends when the member stops or loses its files. If the client
+    /// requires a leader, the stream also ends once there has been none for several election timeouts.
     fn stream_call(
         &self,
         method: Method,
@@ -306,11 +338,16 @@ impl Service for Services {
         let context = self.context.clone();
         let requires_leader = call.metadata.has_leader;
         Box::pin(async move {
+            if is_sent_away(&context, method) {
+                // The box keeps the future of an idle stream small.
+                Box::pin(context.admit_wait()).await?;
+            }
             admitted?;
             let served = serve_stream(context.clone(), method, call, inbound, outbound);
             tokio::select! {
                 biased;
                 end = served => end,
+                status = wait_until_sent_away(&context, method) => Err(status),
                 () = context.wait_for_leader_loss(), if requires_leader => Err(Status::NO_LEADER),
             }
         })

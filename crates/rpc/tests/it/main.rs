@@ -20,6 +20,7 @@ mod kv;
 mod large_responses;
 mod lease;
 mod lock;
+mod lost_files;
 mod maintenance;
 mod member;
 mod pings;

@@ -39,6 +39,8 @@ const THREADS: usize = 2;
 struct Inbox {
     submissions: Mutex<(Vec<Submission>, bool)>,
     wake: Condvar,
+    /// True while the member must be suspended.
+    lacks_files: Mutex<bool>,
 }
 
 impl RequestQueue for Inbox {
@@ -97,6 +99,11 @@ impl RaftLoop {
                 }
                 (std::mem::take(&mut inbox_now.0), inbox_now.1)
             };
+            if *inbox.lacks_files.lock() {
+                self.member.suspend("the WAL is gone".to_owned());
+            } else if self.member.status().suspension().is_some() {
+                self.member.resume();
+            }
             self.member.handle_tick(clock.now_ms());
             self.member.handle_submissions(submissions);
             if stop {
@@ -441,6 +448,13 @@ impl TestMember {
     pub(crate) fn hang_log(&self) -> HangingLog {
         *self.log.is_shut.lock() = true;
         HangingLog(self.log.clone())
+    }
+
+    /// Takes the member's files away or gives them back, and waits until it has noticed.
+    pub(crate) async fn set_lacks_files(&self, lacks_files: bool) {
+        *self.inbox.lacks_files.lock() = lacks_files;
+        let has_noticed = || self.handles.view.suspension().is_some() == lacks_files;
+        crate::echo_server::wait_until("the member has noticed", has_noticed).await;
     }
 
     /// Returns the number of submissions that the raft loop has not taken yet.

@@ -66,12 +66,14 @@ impl Watchers {
     }
 }
 
-/// Adds a watcher, and returns the response whose body has its events. Fails if the process has `WATCHERS_MAX` already.
+/// Adds a watcher, and returns the response whose body has its events. Fails if the process has `WATCHERS_MAX` already, or if
+/// the member stops or has lost its files.
 pub(super) async fn begin(
     api: &Rc<Api>,
     exchange: &Exchange<'_>,
     watch: &Watch,
 ) -> Result<Reply, Error> {
+    api.context.admit_wait().await.map_err(cluster_error)?;
     let origin = exchange.call.origin();
     let (id, index) = add_watcher(api, origin, watch).await?;
     api.shared.stats.add_watcher();
@@ -128,7 +130,7 @@ async fn add_watcher(
 }
 
 /// Advances the thread's v2 watch hub after each change of the tree, and wakes the watchers that have output. Runs until the
-/// member stops. Wakes all watchers then, and when the member begins to refuse requests, so that they end.
+/// member stops. Wakes all watchers then, and when the member loses its files or begins to refuse requests, so that they end.
 pub(super) async fn deliver(api: Rc<Api>) {
     let context = &api.context;
     let wake_all = || {
@@ -139,6 +141,7 @@ pub(super) async fn deliver(api: Rc<Api>) {
             .for_each(Waker::wake_by_ref)
     };
     let mut refusal = pin!(api.shared.refusal_began.notified());
+    let mut refusal_changed = pin!(context.refusal_changed());
     while context.is_serving() {
         if advance(&api).await {
             tokio::task::yield_now().await;
@@ -146,7 +149,10 @@ pub(super) async fn deliver(api: Rc<Api>) {
         }
         tokio::select! {
             () = context.watch_driver.v2_published.notified() => {}
-            () = context.stopping() => {}
+            () = &mut refusal_changed => {
+                refusal_changed.set(context.refusal_changed());
+                wake_all();
+            }
             () = &mut refusal => {
                 refusal.set(api.shared.refusal_began.notified());
                 wake_all();
@@ -235,7 +241,7 @@ impl Body for WatchBody {
     type Data = Bytes;
     type Error = BodyError;
 
-    /// Yields the next event. Ends the body if the member stops, if the v2 API loses its v3 permission, if members with
+    /// Yields the next event. Ends the body if the member stops or loses its files, if the v2 API loses its v3 permission, if members with
     /// a separate v2 store may have joined, or if the client disconnects.
     fn poll_frame(
         self: Pin<&mut Self>,
@@ -245,7 +251,7 @@ impl Body for WatchBody {
         // The connection asks for more, so the previous event no longer counts as unread.
         this.unsent = None;
         let api = &this.api;
-        if !api.context.is_serving()
+        if api.context.refusal().is_some()
             || api.check_v3_permission().is_err()
             || api.old_members() == OldMembers::Possible
         {

@@ -510,7 +510,7 @@ pub enum LogEvent {
         id: u64,
         is_active: bool,
     },
-    /// The leader's process has ended, so an election begins at once.
+    /// The leader's peer port refuses connections, as it does after its process has ended, so an election begins at once.
     LeaderGone {
         /// Id of that leader.
         id: u64,

@@ -225,7 +225,7 @@ impl OperatorLog {
             LogEvent::LeaderGone { id } => self
                 .member_record(
                     Level::Warn,
-                    "the leader's process has exited; starting an election immediately",
+                    "the leader's peer port refuses connections; starting an election immediately",
                 )
                 .text("leader-member-id", MemberId(*id).to_string()),
             LogEvent::PreferredLeader { to } => self

@@ -24,7 +24,9 @@ fn write_after_the_end_of_the_leader(binaries: Vec<Binary>) {
     let term = cluster.status(0).unwrap().raft_term;
     cluster.kill(2).unwrap();
     // A put that is forwarded before this is lost with the leader.
-    wait_for("the leader's process has exited", || cluster.log(0));
+    wait_for("the leader's peer port refuses connections", || {
+        cluster.log(0)
+    });
     assert_eq!(ctl(&cluster.member(0).endpoint(), "put a 1"), "OK\nexit 0");
     assert_eq!(cluster.status(0).unwrap().raft_term, term + 1);
 }
@@ -56,7 +58,10 @@ fn reset_connections_cause_no_election() {
     }
     for place in cluster.places() {
         assert_eq!(cluster.status(place).unwrap().raft_term, term);
-        assert_lacks(&cluster.log(place), "the leader's process has exited");
+        assert_lacks(
+            &cluster.log(place),
+            "the leader's peer port refuses connections",
+        );
     }
 }
 

@@ -19,7 +19,8 @@ use quorate_net::{ActiveListener, Dialer, Incoming};
 use rustix::net::sockopt;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::Semaphore;
-use tokio::time::sleep;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
 
 use crate::flags::Flags;
 use crate::process;
@@ -41,8 +42,10 @@ pub(crate) const FLAGS: &[Flag] = &[
 const CONNECTIONS_MAX: usize = 100_000;
 /// Size of the buffer for each direction of a connection.
 const BUFFER_BYTES: usize = 16 * 1024;
-/// Time limit of a connection attempt, after the lookup.
-const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time after which the next endpoint is dialed beside a slow one.
+const ATTEMPT_DELAY: Duration = Duration::from_secs(3);
+/// Time limit of a connection attempt, after the lookup. etcd leaves it to Linux, which gives up after 127 seconds.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(130);
 /// Time of silence before, and between, TCP keep-alive probes, as in Go.
 const KEEPALIVE: Duration = Duration::from_secs(15);
 /// Pause after a failed accept.
@@ -170,7 +173,7 @@ impl Gateway {
     }
 
     /// Connects a client to an endpoint, and copies bytes in both directions until the connections end.
-    async fn forward(&self, incoming: Incoming) {
+    async fn forward(self: &Arc<Self>, incoming: Incoming) {
         if let Some(mut client) = incoming.establish().await
             && let Some(mut server) = self.connect().await
         {
@@ -185,21 +188,36 @@ impl Gateway {
         }
     }
 
-    /// Connects to the first reachable endpoint that the balancer picks, and deactivates those that fail. Returns
-    /// `None` after each has failed once.
-    async fn connect(&self) -> Option<TcpStream> {
+    /// Connects to the first reachable endpoint that the balancer picks, and deactivates those that fail or are slow. A slow
+    /// attempt continues beside the next. Returns `None` after each has failed once.
+    async fn connect(self: &Arc<Self>) -> Option<TcpStream> {
         let mut tried = Vec::new();
+        let mut dials = JoinSet::new();
         loop {
-            let at = self.balancer.lock().pick(&tried)?;
-            let error = match self.dial(at).await {
-                Ok(socket) => return Some(socket),
-                Err(error) => error,
-            };
-            let was_active = self.balancer.lock().set_active(at, false);
-            if was_active {
-                self.warn(at, &error, "deactivated endpoint");
+            let picked = self.balancer.lock().pick(&tried);
+            if let Some(at) = picked {
+                tried.push(at);
+                let gateway = self.clone();
+                dials.spawn(async move { (at, gateway.dial(at).await) });
             }
-            tried.push(at);
+            match timeout(ATTEMPT_DELAY, dials.join_next()).await {
+                Ok(ended) => match ended?.ok()? {
+                    (_, Ok(socket)) => return Some(socket),
+                    (at, Err(error)) => self.deactivate(at, &error),
+                },
+                Err(_) => {
+                    if let Some(at) = picked {
+                        self.deactivate(at, &io::ErrorKind::TimedOut.into());
+                    }
+                }
+            }
+        }
+    }
+
+    fn deactivate(&self, at: usize, error: &io::Error) {
+        let was_active = self.balancer.lock().set_active(at, false);
+        if was_active {
+            self.warn(at, error, "deactivated endpoint");
         }
     }
 

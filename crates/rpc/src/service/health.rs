@@ -20,11 +20,12 @@ fn status_message(status: ServingStatus) -> Message {
     })
 }
 
-/// Returns `Serving`, unless the member stops, has lost its files, or defragments and is configured to report that.
+/// Returns `Serving`, unless the member stops, or defragments and is configured to report that. Lost files do not count: a liveness
+/// probe would end the process whose open files may be the only copy.
 fn status_now(context: &Context) -> ServingStatus {
     let reports_defragment = context.options.unhealthy_while_defragmenting;
     let is_unhealthy = reports_defragment && context.registry.maintenance().is_defragmenting();
-    if context.refusal().is_none() && !is_unhealthy {
+    if context.is_serving() && !is_unhealthy {
         ServingStatus::Serving
     } else {
         ServingStatus::NotServing

@@ -72,23 +72,16 @@ fn waits_for_a_lock_and_for_a_leader_end() {
 }
 
 #[test]
-fn health_service_reports_the_loss_and_the_return() {
+fn liveness_probe_does_not_end_the_member() {
     let member = TestMember::start();
     run(async {
         let client = member.client().await;
+        member.set_lacks_files(true).await;
         let mut health = client.open("/grpc.health.v1.Health/Watch").await;
         health.send(&HealthCheckRequest::default());
         health.finish();
-        let statuses = [
-            (false, ServingStatus::Serving),
-            (true, ServingStatus::NotServing),
-            (false, ServingStatus::Serving),
-        ];
-        for (lacks_files, expected) in statuses {
-            member.set_lacks_files(lacks_files).await;
-            let reported: HealthCheckResponse = health.next().await.unwrap();
-            assert_eq!(reported.status(), expected);
-        }
+        let reported: HealthCheckResponse = health.next().await.unwrap();
+        assert_eq!(reported.status(), ServingStatus::Serving);
     });
 }
 

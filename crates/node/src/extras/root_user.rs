@@ -124,7 +124,6 @@ impl RootUser {
 }
 
 /// Returns the text of a file, without a byte order mark and the line ends after it.
-#[expect(clippy::disallowed_methods, reason = "a flag names this file")]
 pub(crate) fn read_password(flag: &str, path: &Path) -> Result<String, String> {
     let text = quorate_config::read_text_file(path)
         .map_err(|error| format!("{flag} {}: {error}", path.display()))?;

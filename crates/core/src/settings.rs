@@ -181,6 +181,11 @@ impl Settings {
     pub fn election_timeout_ms(&self) -> u64 {
         self.tick_ms * self.election_ticks as u64
     }
+
+    /// Returns the time without a message after which a leader or its follower counts as silent. A leader sends a heartbeat in each tick.
+    pub(crate) fn silence_ms(&self) -> u64 {
+        3 * self.tick_ms
+    }
 }
 
 /// Returns the time limit of a request, in milliseconds. Source: etcd v3.7.1 server/config ReqTimeout.

@@ -291,11 +291,6 @@ impl MemberStatus {
         self.replaying.load(Ordering::Acquire)
     }
 
-    /// Returns true if the quota may judge the database's size: it is of the present, and no compaction is about to reduce it.
-    pub fn is_size_settled(&self) -> bool {
-        !self.is_replaying() && !self.is_compacting()
-    }
-
     /// Returns true if the log in memory has at least half of its maximum size. When it is compacted, a follower that
     /// is still receiving a snapshot cannot continue from there, and needs another one.
     pub fn log_is_long(&self) -> bool {

@@ -45,9 +45,8 @@ impl Member {
 
     /// Decides whether committed entries wait for compactions.
     pub(super) fn pace_replay(&mut self) {
-        let quota = self.quota_monitor.quota();
         self.replay
-            .pace(&self.cx, &mut self.applying, &self.stores, quota);
+            .pace(&self.cx, &self.node, &mut self.applying, &self.stores);
     }
 
     /// Applies up to `count` entries of the backlog, publishes the new state, then replies to the callers.
@@ -160,7 +159,7 @@ impl Member {
         let local = LocalContext {
             now_ms: self.cx.now_ms,
             lease_checkpoint: self.cx.settings.lease_checkpoint,
-            quota: Some(self.quota_monitor.quota()).filter(|_| self.cx.status.is_size_settled()),
+            quota: Some(self.quota_monitor.quota()).filter(|_| !self.cx.status.is_replaying()),
             meter,
             response_limit: client_waits
                 .then(|| response_limit(self.cx.settings.max_request_bytes)),
@@ -254,9 +253,10 @@ impl Member {
             self.cx.status.set_alarms(self.stores.alarm_list());
         }
         self.leases.finish_revoked(&mut self.cx, &effects.revoked);
-        if !effects.compactions.is_empty() {
+        if let Some((index, _)) = effects.compactions.first() {
+            let quota = self.quota_monitor.quota();
             self.replay
-                .note_compactions(&self.cx, self.quota_monitor.quota());
+                .note_compactions(&self.cx, &self.stores, quota, *index);
         }
         self.storage.schedule_compactions(
             &mut self.cx,

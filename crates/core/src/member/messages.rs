@@ -61,9 +61,7 @@ impl Member {
         {
             return Ok(());
         }
-        if message.get_msg_type() == MessageType::MsgAppend && message.term >= self.node.term() {
-            self.replay.note_append(&self.node, message.commit);
-        }
+        self.replay.observe_message(&self.cx, &self.node, &message);
         match message.get_msg_type() {
             MessageType::MsgPropose => {
                 let forwarded = Forwarded {

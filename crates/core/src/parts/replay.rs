@@ -3,14 +3,21 @@
 //! Such a member applies hours of writes in seconds. Its compactions lag behind them, so its database can grow far beyond any size
 //! that the other members have had. It also passes through states that the cluster has long left.
 //!
-//! | state of the member | limits judge its size | entries wait for the scheduled compactions |
-//! |---|---|---|
-//! | it replays | no | once the database has grown by an eighth, or half of the way to the quota's warning |
-//! | it keeps up, and a compaction is under way | the limits by prefix do | once the database has reached the quota |
-//! | it keeps up otherwise | yes | no |
+//! A member *replays* until it has applied the missed entries, and has finished the compactions among them. Meanwhile:
 //!
-//! Differs from etcd, which sends a snapshot after fewer entries, and whose quota counts the space that compactions free.
-use quorate_proto::etcdserverpb::AlarmType;
+//! - No limit judges its state.
+//! - Its compactions run without pauses.
+//! - Unless it leads, entries wait for those compactions once the database has grown by an eighth, or half of the way to the quota's
+//!   warning.
+//!
+//! | an entry counts as missed if it | because |
+//! |---|---|
+//! | was in the log at the start | it may have been applied before |
+//! | was committed before this member got it | a follower that keeps up has each entry before it is committed |
+//! | is reported as committed soon after a silence of the leader | messages that have waited on their way have an old commit index |
+//!
+//! Differs from etcd, which sends a snapshot after fewer entries.
+use raft::eraftpb::{Message, MessageType};
 
 use crate::Stores;
 use crate::parts::applying::Applying;
@@ -22,64 +29,103 @@ use crate::quota::{Quota, nearly_full_bytes};
 const GROWTH_DIVISOR: u64 = 8;
 
 pub(crate) struct Replay {
-    /// Last index that was committed before this member got it, or that its log had at the start.
+    /// Index of the last missed entry.
     missed_index: u64,
-    /// Size in use beyond which entries wait, in bytes; `None` unless replayed compactions are under way.
-    limit_bytes: Option<u64>,
+    /// Last time at which a leader was heard.
+    heard_ms: u64,
+    /// Time until which the leader's messages may have waited on their way.
+    delayed_until_ms: u64,
+    compactions: Option<ReplayedCompactions>,
+}
+
+/// Replayed compactions that have not finished.
+struct ReplayedCompactions {
+    /// Revision of the last one.
+    revision: i64,
+    /// Size in use beyond which entries wait, in bytes.
+    limit_bytes: u64,
 }
 
 impl Replay {
-    pub(crate) fn new(node: &RaftNode) -> Self {
+    pub(crate) fn new(cx: &Context, node: &RaftNode) -> Self {
         Self {
             missed_index: node.last_index(),
-            limit_bytes: None,
+            heard_ms: cx.now_ms,
+            delayed_until_ms: 0,
+            compactions: None,
         }
     }
 
-    /// Takes in the commit index of an append, before raft gets that. A follower that keeps up has each entry before it is committed.
-    pub(crate) fn note_append(&mut self, node: &RaftNode, commit: u64) {
-        if commit > node.last_index() || commit < self.missed_index {
+    /// Takes note of a message before raft gets it.
+    pub(crate) fn observe_message(&mut self, cx: &Context, node: &RaftNode, message: &Message) {
+        let is_append = message.get_msg_type() == MessageType::MsgAppend;
+        let is_heartbeat = message.get_msg_type() == MessageType::MsgHeartbeat;
+        if !(is_append || is_heartbeat) || message.term < node.term() {
+            return;
+        }
+        if cx.now_ms - self.heard_ms >= cx.settings.silence_ms() {
+            self.delayed_until_ms = cx.now_ms + cx.settings.election_timeout_ms();
+        }
+        self.heard_ms = cx.now_ms;
+        let commit = message.commit;
+        let is_missed = commit > node.last_index() || cx.now_ms < self.delayed_until_ms;
+        // The log may have had entries at the start that are never committed.
+        if is_append && (is_missed || commit < self.missed_index) {
             self.missed_index = commit;
         }
     }
 
-    /// Limits the growth of the database, if the compactions that were just scheduled are replayed ones.
-    pub(crate) fn note_compactions(&mut self, cx: &Context, quota: &Quota) {
-        // An earlier limit stays, because the present size includes what the earlier compactions will remove.
-        if !cx.status.is_replaying() || self.limit_bytes.is_some() {
+    /// Limits the growth of the database, if a batch has scheduled compactions, and the first of them, at `index`, is a missed entry.
+    pub(crate) fn note_compactions(
+        &mut self,
+        cx: &Context,
+        stores: &Stores,
+        quota: &Quota,
+        index: u64,
+    ) {
+        if index > self.missed_index {
             return;
         }
-        let in_use_bytes = quota.in_use_bytes();
-        let small_bytes = cx.settings.thresholds.small_database_bytes;
-        let growth_bytes = (in_use_bytes / GROWTH_DIVISOR).max(small_bytes);
-        let warning_bytes = quota.limit_bytes().map_or(u64::MAX, nearly_full_bytes);
-        let room_bytes = warning_bytes.saturating_sub(in_use_bytes);
-        self.limit_bytes = Some(in_use_bytes + growth_bytes.min(room_bytes / 2));
+        // An earlier limit stays, because the present size includes what the earlier compactions will remove.
+        let limit_bytes = match &self.compactions {
+            Some(earlier) => earlier.limit_bytes,
+            None => size_limit_bytes(cx, quota),
+        };
+        self.compactions = Some(ReplayedCompactions {
+            revision: stores.kv.reader().compact_revision(),
+            limit_bytes,
+        });
     }
 
     /// Publishes whether this member replays, and decides whether the next entries must wait for compactions.
     pub(crate) fn pace(
         &mut self,
         cx: &Context,
+        node: &RaftNode,
         applying: &mut Applying,
         stores: &Stores,
-        quota: &Quota,
     ) {
-        let is_compacting = cx.status.is_compacting();
-        if !is_compacting {
-            self.limit_bytes = None;
-        }
+        self.compactions.take_if(|replayed| {
+            !cx.status.is_compacting()
+                || stores.kv.reader().finished_compact_revision() >= replayed.revision
+        });
         let is_behind = applying.applied().index < self.missed_index;
         cx.status
-            .set_replaying(is_behind || self.limit_bytes.is_some());
-        // During an alarm the database cannot grow, and the entries that end it must not wait.
-        let may_grow = !stores.alarms.is_active(AlarmType::Nospace);
-        applying.set_awaits_compaction(is_compacting && may_grow && self.is_too_large(quota));
+            .set_replaying(is_behind || self.compactions.is_some());
+        let is_too_large = self
+            .compactions
+            .as_ref()
+            .is_some_and(|replayed| stores.backend.sizes().in_use_bytes > replayed.limit_bytes);
+        applying.set_awaits_compaction(is_too_large && !node.is_leader());
     }
+}
 
-    fn is_too_large(&self, quota: &Quota) -> bool {
-        let quota_bytes = quota.limit_bytes().map(i64::unsigned_abs);
-        let limit_bytes = self.limit_bytes.or(quota_bytes);
-        limit_bytes.is_some_and(|limit_bytes| quota.in_use_bytes() > limit_bytes)
-    }
+/// Returns the size in use to which the database may grow from now on.
+fn size_limit_bytes(cx: &Context, quota: &Quota) -> u64 {
+    let in_use_bytes = quota.in_use_bytes();
+    let small_bytes = cx.settings.thresholds.small_database_bytes;
+    let growth_bytes = (in_use_bytes / GROWTH_DIVISOR).max(small_bytes);
+    let warning_bytes = quota.limit_bytes().map_or(u64::MAX, nearly_full_bytes);
+    let room_bytes = warning_bytes.saturating_sub(in_use_bytes);
+    in_use_bytes + growth_bytes.min(room_bytes / 2)
 }

@@ -319,8 +319,10 @@ fn run_backend(
             }
             Ok(progress) => {
                 let pause = match options.compaction_pause {
-                    Some(pause) if job.finished_batches() > batches_before => pause,
                     _ if progress == CompactionProgress::Blocked => BLOCKED_PAUSE,
+                    // Entries may wait for this compaction.
+                    _ if handles.view.is_replaying() => Duration::ZERO,
+                    Some(pause) if job.finished_batches() > batches_before => pause,
                     _ => throttle.delay_after(started.elapsed()),
                 };
                 compaction = Some((job, timer, throttle));

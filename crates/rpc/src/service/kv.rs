@@ -121,7 +121,7 @@ fn reject_write_over_quota(context: &Rc<Context>, call: &Call, request: Request)
 
 /// Returns true if a request of this cost exceeds the quota.
 pub(super) fn exceeds_quota(context: &Context, cost_bytes: i64) -> bool {
-    context.handles.view.is_size_settled() && !context.stores().quota.check_room(cost_bytes)
+    !context.handles.view.is_replaying() && !context.stores().quota.check_room(cost_bytes)
 }
 
 /// Proposes a request as the caller, and turns its result into the response with `encode`. First reserves memory for a response

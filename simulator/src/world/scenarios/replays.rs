@@ -128,14 +128,44 @@ fn returning_follower_raises_no_alarm_and_is_hardly_larger_than_the_others() {
 
 /// Its messages have waited in order, so none shows that the follower has missed anything.
 #[test]
-fn paused_follower_raises_no_alarm() {
+fn paused_follower_raises_no_alarm_and_is_hardly_larger_than_the_others() {
     let mut cluster = Cluster::new(500_000);
     let resumed_ms = cluster.world.now_ms() + 15_000;
     let machine = cluster.world.world.machines.get_mut(&cluster.follower);
     machine.unwrap().paused_until_ms = resumed_ms;
     cluster.overwrite_all_keys();
     assert!(cluster.world.now_ms() < resumed_ms);
-    cluster.catch_up();
+    assert!(cluster.catch_up() < cluster.leader_peak_bytes / 4 * 5);
+}
+
+/// Reads and deletions would wait too.
+#[test]
+fn members_that_keep_up_do_not_wait_for_a_compaction_at_the_quota() {
+    let mut cluster = Cluster::new(500_000);
+    while cluster.size_of(cluster.leader) < 490_000 {
+        cluster.put(0);
+    }
+    for number in cluster.world.alive() {
+        let machine = cluster.world.world.machines.get_mut(&number).unwrap();
+        machine.limits.sync_ms = 20;
+    }
+    let leader = cluster.world.member(cluster.leader);
+    let status = leader.status();
+    let revision = leader.stores().kv.current_revision();
+    cluster.request(Request::Compaction(CompactionRequest {
+        revision,
+        physical: false,
+    }));
+    for _ in 0..2 {
+        cluster
+            .world
+            .put(cluster.leader, "large", &"v".repeat(50_000));
+    }
+    let read = cluster.world.read(cluster.follower);
+    cluster.world.wait(read, 5_000);
+    let has_alarm = |world: &Scenario| !world.member(cluster.leader).status().alarms().is_empty();
+    cluster.world.run_until("the alarm", 5_000, has_alarm);
+    assert!(status.is_compacting());
 }
 
 #[test]

@@ -15,9 +15,6 @@ use crate::parts::context::Context;
 use crate::parts::guard::DataGuard;
 use crate::parts::raft_node::RaftNode;
 
-/// Number of ticks without a message after which a peer counts as silent. A leader sends a heartbeat in each.
-const SILENT_TICKS: u64 = 3;
-
 impl DataGuard {
     /// Records the time of a message.
     pub(super) fn note_message(&mut self, now_ms: u64, message: &Message) {
@@ -49,7 +46,7 @@ impl DataGuard {
                 false => state.led_ms,
             };
             let silent_ms = cx.now_ms - heard_ms;
-            let is_silent = silent_ms >= SILENT_TICKS * cx.settings.tick_ms;
+            let is_silent = silent_ms >= cx.settings.silence_ms();
             if is_silent && peer.is_admitted() && peer.link_ms.is_some() {
                 requests.push((id, silent_ms.min(cx.settings.election_timeout_ms())));
             }

@@ -25,14 +25,13 @@ fn with_stores<T>(context: &Context, work: impl FnOnce(Stores<'_>) -> T) -> T {
 
 /// Returns the limiter if it may refuse writes.
 pub(super) fn active(context: &Context) -> Option<&Limiter> {
-    let limiter = &**context.limiter.as_ref()?;
-    (limiter.is_active() && !context.handles.view.is_replaying()).then_some(limiter)
+    Some(&**context.limiter.as_ref()?).filter(|limiter| limiter.is_active())
 }
 
 /// Checks a write against the limits of its prefixes. The ticket must be kept until the write has its result.
 ///
-/// Returns `None` if the quota guard, which keeps one prefix from filling the whole quota, has not decided yet. That
-/// happens only with `may_wait`.
+/// Returns `None` if the quota guard, which keeps one prefix from filling the whole quota, has not decided yet, or if this member
+/// replays history. That happens only with `may_wait`.
 pub(super) fn try_admit(
     context: &Context,
     request: &Request,
@@ -42,6 +41,9 @@ pub(super) fn try_admit(
     let Some(limiter) = active(context) else {
         return Some(Ok(Ticket::default()));
     };
+    if may_wait && context.handles.view.is_replaying() {
+        return None;
+    }
     let auth = context.auth();
     // The limiter admits a caller without permission, who must learn nothing about the limits. The write fails when
     // applied.
@@ -61,7 +63,7 @@ pub(super) fn try_admit(
     }
 }
 
-/// Checks a write as [`try_admit`] does, and waits a limited time for the quota guard to decide.
+/// Checks a write as [`try_admit`] does, and waits a limited time for the quota guard to decide and for a replay to end.
 pub(super) async fn admit(
     context: &Context,
     request: &Request,
@@ -70,12 +72,29 @@ pub(super) async fn admit(
     let mut polls = 0;
     loop {
         let may_wait = polls < GUARD_POLLS_MAX;
+        if !may_wait {
+            wait_for_missed_entries(context).await?;
+        }
         if let Some(decided) = try_admit(context, request, identity, may_wait) {
             return decided;
         }
         polls += 1;
         tokio::time::sleep(GUARD_POLL).await;
     }
+}
+
+/// Waits until a replaying member has applied the entries that are committed now. A member that always lags never ends its replay.
+async fn wait_for_missed_entries(context: &Context) -> Result<(), Status> {
+    let view = &context.handles.view;
+    let committed = view.leader_committed();
+    let ends_ms = context.now_ms() + context.request_timeout_ms();
+    while view.is_replaying() && view.applied() < committed {
+        if context.now_ms() >= ends_ms {
+            return Err(Status::TIMEOUT);
+        }
+        tokio::time::sleep(GUARD_POLL).await;
+    }
+    Ok(())
 }
 
 /// Returns the prefixes with limits that overlap a prefix, the fullest first.

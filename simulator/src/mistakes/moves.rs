@@ -1,13 +1,15 @@
 //! Members with `--update-peer-urls`: whom they dial, and which URLs they record.
+use std::path::Path;
+
 use quorate_core::{LineageSummary, MemberChange};
-use quorate_node::healing::moves::{Finding, Move};
+use quorate_node::healing::moves::{self, Finding, Move};
 use quorate_proto::MemberId;
 use quorate_proto::etcdserverpb::Member;
 
 use super::host::{Host, name_of};
 use super::{CheckResult, Run};
 use crate::check::Violation;
-use crate::node::{machine_at, peer_url};
+use crate::node::{DATA_DIR, machine_at, peer_url};
 
 /// Time between two rounds of questions and updates, in milliseconds.
 const ROUND_MS: u64 = 300;
@@ -18,7 +20,10 @@ impl Host {
         self.moving = self.flags.new_move(self.machine.member_id.0);
         self.was_listed_elsewhere = false;
         if let (Some(moving), Some(running)) = (&mut self.moving, &mut self.machine.running) {
-            moving.note_start(&running.member.history_summary());
+            let data_dir = Path::new(DATA_DIR);
+            if moves::begin(moving, &running.member, &self.machine.disk, data_dir).is_err() {
+                return self.end(None, 0);
+            }
             running.remotes.clear();
         }
         self.redial();

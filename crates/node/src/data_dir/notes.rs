@@ -16,6 +16,8 @@ use crate::data_dir::bootstrap::{Error, disk_error};
 pub(crate) const EVENTS: &str = "events.json";
 /// The [`Forced`] starts.
 pub(crate) const FORCED: &str = "forced.json";
+/// The peer URLs from which `--update-peer-urls` has moved the member.
+pub(crate) const FORMER_URLS: &str = "former-urls.json";
 /// The newest branches of the member's [`Lineage`], with its ids and a checksum.
 pub(crate) const HISTORY: &str = "history";
 /// An older version of that lineage with all its branches, which reaches these.
@@ -36,8 +38,9 @@ pub(crate) const SCRUBBED: &str = "scrubbed.json";
 pub(crate) const SHADOW: &str = "shadow.json";
 pub(crate) const SHADOW_SNAPSHOT: &str = "shadow.snapshot";
 /// The notes whose loss would change the course of a start.
-pub(crate) const DECISIVE: [&str; 8] = [
+pub(crate) const DECISIVE: [&str; 9] = [
     FORCED,
+    FORMER_URLS,
     HISTORY,
     OLDER_HISTORY,
     LOST,

@@ -13,10 +13,11 @@ use super::peer_startup::{self, Peers};
 use super::peer_threads::PeerThreads;
 use super::{Node, NodeEvent, Options};
 use crate::config::{COMPACTION_SLEEP_INTERVAL, Config, Gate};
+use crate::data_dir::reserve::plain_disk;
 use crate::error::{ExitReason, Failure, StartError};
 use crate::extras::insight::{RevisionLog, SharedInsight};
 use crate::extras::{self, RunningExtras};
-use crate::healing::scrub;
+use crate::healing::{moves, scrub};
 use crate::node::member_settings::member_settings;
 use crate::queue::{LocalClient, Queue, ReplyRouter};
 use crate::raft_loop::{RaftLoop, SharedRaftLoop};
@@ -67,7 +68,8 @@ pub(super) fn start<R: ReplySink + Send + 'static>(
     }
     let mut moving = dir.moving;
     if let Some(moving) = &mut moving {
-        moving.note_start(&member.history_summary());
+        let disk = plain_disk(config, &dir.disk);
+        moves::begin(moving, &member, &*disk, &config.data_dir).map_err(StartError::Open)?;
     }
     let peers = peer_startup::start(peer_startup::StartArgs {
         config,

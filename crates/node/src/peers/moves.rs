@@ -6,7 +6,7 @@
 //! | the member at a listed or a stored URL | is dialed |
 //! |---|---|
 //! | has this member's address in its member list, its log or its own flag | yes |
-//! | has no leader and no other lineage, and has missed an update that this member had before its start | unless this member's original responds at the old URL |
+//! | has no leader and no other lineage, and lists this member at a URL that it has left without the flag | unless this member's original responds at the old URL |
 //! | does not list this member, has no other lineage, and neither of the two has moved | if `--initial-cluster` puts the two together: it is behind, or has removed this member |
 //! | cannot tell its flag, as etcd, and is not at the URL that it has stored for itself | unless the original responds at that URL |
 //! | any other | no |
@@ -27,7 +27,10 @@ use super::{Answer, Reply};
 /// New peer URLs of a member.
 pub type Update = (MemberId, Vec<String>);
 
-/// The state of a member with `--update-peer-urls`. Nothing of it is stored.
+/// Number of former addresses that a member remembers.
+const FORMER_ADDRESSES_MAX: usize = 64;
+
+/// The state of a member with `--update-peer-urls`. Only its former addresses are stored.
 #[derive(Clone, Debug)]
 pub struct Move {
     own_id: u64,
@@ -37,10 +40,8 @@ pub struct Move {
     listed: PeerUrlsByName,
     /// The list as the flag has it, while that contradicts advertised URLs which are not known to lead to this process.
     disputing_list: Option<PeerUrlsByName>,
-    /// This member's peer URLs in an update that its log had at the start, but that was not applied yet.
-    logged: Option<Vec<String>>,
-    /// True if its data had its current address at the start, so that the flag has not moved it.
-    is_unmoved: bool,
+    /// The peer URLs from which the flag has moved this member, newest first. Its original may be there.
+    former: Vec<Vec<String>>,
     phase: Phase,
     /// URLs at which each other member has been found.
     found: BTreeMap<u64, Vec<String>>,
@@ -81,16 +82,34 @@ impl Move {
             advertised,
             listed,
             disputing_list: None,
-            logged: None,
-            is_unmoved: false,
+            former: Vec::new(),
             phase: Phase::Unlisted,
             found: BTreeMap::new(),
         }
     }
 
-    /// Takes in this member's own summary at its start.
-    pub fn note_start(&mut self, own: &LineageSummary) {
-        self.logged = own.logged_peer_urls.get(&self.own_id).cloned();
+    /// Takes in this member's `own` summary and its `members` at its start, and its `former` addresses from earlier starts. Returns
+    /// the former addresses if they must be stored, because the flag moves it away from another one.
+    pub fn note_start(
+        &mut self,
+        own: &LineageSummary,
+        members: &[Member],
+        former: Vec<Vec<String>>,
+    ) -> Option<&[Vec<String>]> {
+        self.former = former;
+        let stored = &members.iter().find(|m| m.id == self.own_id)?.peer_ur_ls;
+        let logged = own.logged_peer_urls.get(&self.own_id);
+        let is_current = self.is_own(stored) || logged.is_some_and(|urls| self.is_own(urls));
+        if is_current || self.is_former(stored) {
+            return None;
+        }
+        self.former.insert(0, stored.clone());
+        self.former.truncate(FORMER_ADDRESSES_MAX);
+        Some(&self.former)
+    }
+
+    fn is_former(&self, urls: &[String]) -> bool {
+        self.former.iter().any(|former| is_same(former, urls))
     }
 
     /// Takes in that the list has another address for this member. It may be that of a move before the last `member update`.
@@ -162,8 +181,6 @@ impl Move {
         let Some(own) = own.filter(|_| self.phase == Phase::Unlisted) else {
             return false;
         };
-        let mut own_urls = self.logged.iter().chain([&own.peer_ur_ls]);
-        self.is_unmoved = own_urls.any(|urls| self.is_own(urls));
         self.phase = match self.is_own(&own.peer_ur_ls) {
             true => Phase::Settled,
             false => Phase::Outdated,
@@ -221,9 +238,9 @@ impl Move {
             Some(told) => !told.has_leader && !is_apart,
             None => self.listed.values().any(|urls| is_same(urls, &answer.urls)),
         };
-        if self.is_unmoved
-            && may_have_missed_update
+        if may_have_missed_update
             && let Some(outdated) = list.members.iter().find(|its| its.id == self.own_id)
+            && !self.is_former(&outdated.peer_ur_ls)
         {
             return Finding::MovedFrom(outdated.peer_ur_ls.clone());
         }

@@ -1,4 +1,5 @@
-//! Tests of `member update` in a cluster whose members have kept `--update-peer-urls`.
+//! Tests of members that have kept `--update-peer-urls`, and meet a peer that lists them at another address.
+use super::actions::{Placing, Rehearsal};
 use super::*;
 use crate::mistakes::host::SITE_SIZE;
 
@@ -41,5 +42,26 @@ fn updated_member_forms_a_quorum_with_a_peer_that_has_not_applied_the_update() {
                 sequence.run.describe_hosts()
             );
         }
+    }
+}
+
+/// The original has no leader, the same lineage, and no member at the addresses that the copies have left.
+#[test]
+fn restarted_copy_does_not_take_its_stopped_original_for_a_peer_that_is_behind() {
+    for seed in 0..4 {
+        let mut sequence = Sequence::new(Run::new(PAIR_SEEDS_FROM + seed, Trace::Off), false);
+        sequence.set_up().unwrap();
+        let rehearsal = Action::Rehearse(Placing::IntoEmpty, Rehearsal::WithOldAddress);
+        sequence.perform(rehearsal).unwrap();
+        for number in [1, 2] {
+            sequence.run.host(number).end(None, NEVER_MS);
+        }
+        let copies = sequence.run.side_of(true);
+        assert_eq!(copies.len(), 2);
+        for number in copies {
+            sequence.run.host(number).end(None, 0);
+        }
+        sequence.run.wait(2 * LONG_STEPS).unwrap();
+        assert_eq!(sequence.run.leader_of(3), None);
     }
 }

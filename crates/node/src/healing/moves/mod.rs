@@ -6,16 +6,19 @@
 //! 3. Once its database has URLs that are all current, each member logs that the flag can be removed.
 mod search;
 
+use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use quorate_core::{MemberChange, Submission, SubmitResult};
+use quorate_disk::Disk;
 use quorate_proto::etcdserverpb::Member;
 use tokio::time::{sleep, timeout};
 
 pub(crate) use self::search::Search;
 use crate::config::{Config, url_texts};
 use crate::data_dir::force_new_cluster::PLACEHOLDER_PEER_URL;
+use crate::data_dir::{bootstrap, notes};
 use crate::peers::ClusterClient;
 use crate::peers::moves::is_same;
 pub use crate::peers::moves::{Finding, Move, Update};
@@ -25,6 +28,25 @@ use crate::tasks;
 const FOLLOWER_ROUNDS: u32 = 5;
 /// Rounds between two warnings about the same obstacle.
 const WARNING_ROUNDS: u32 = 60;
+
+/// Begins the move of a member that has just started. Stores the address that it leaves, so that it still knows its original after
+/// a restart.
+///
+/// # Errors
+/// The directory cannot be changed.
+pub fn begin(
+    state: &mut Move,
+    member: &quorate_core::Member,
+    disk: &dyn Disk,
+    data_dir: &Path,
+) -> Result<(), bootstrap::Error> {
+    let former = notes::read(disk, data_dir, notes::FORMER_URLS);
+    let members = member.status().members();
+    match state.note_start(&member.history_summary(), &members, former) {
+        Some(former) => notes::write(disk, data_dir, notes::FORMER_URLS, &former),
+        None => Ok(()),
+    }
+}
 
 /// Proposes the updates of a move, and logs when this member's database has only current URLs.
 pub(crate) async fn record(cluster: ClusterClient, state: Arc<Mutex<Move>>) {

@@ -32,6 +32,7 @@ fn list(urls: &[&str]) -> PeerUrlsByName {
 fn started(listed: &[&str], stored: &[Member]) -> Move {
     let advertised = vec![listed[0].to_owned()];
     let mut state = Move::new(1, "m1".to_owned(), advertised, list(listed));
+    state.note_start(&own(CLUSTER), stored, Vec::new());
     state.observe(stored);
     state
 }
@@ -191,6 +192,10 @@ fn updated_member_dials_a_peer_that_has_missed_the_update_unless_that_may_be_an_
 
     let copy = started(&["x", "b"], &old);
     assert_eq!(judge(&copy, &behind), Finding::Unaware);
+    let mut restarted_copy = started(&["x", "b"], &updated);
+    let stored = restarted_copy.note_start(&own(CLUSTER), &updated, copy.former);
+    assert_eq!(stored, None);
+    assert_eq!(judge(&restarted_copy, &behind), Finding::Unaware);
 }
 
 #[test]
@@ -203,7 +208,7 @@ fn update_counts_although_it_is_only_in_the_log() {
     };
     let mut peer = answer("b", old.clone(), Some(&[]));
     let mut state = Move::new(1, "m1".to_owned(), vec!["x".to_owned()], list(&["x", "b"]));
-    state.note_start(&logged);
+    assert_eq!(state.note_start(&logged, &old, Vec::new()), None);
     state.observe(&old);
     let finding = state.judge(&own(CLUSTER), &old, &old[1], &peer);
     assert_eq!(finding, Finding::MovedFrom(vec!["a".to_owned()]));

@@ -9,7 +9,7 @@
 //! | has none otherwise | saving the newest member, and restoring that snapshot |
 //!
 //! Silence is not absence. The newest data may be on any member that may be running and has not reported all that it has. It is
-//! certainly elsewhere if a peer has ever reported a higher revision to the member that would be restored.
+//! certainly elsewhere if a peer has ever reported a higher revision to a member without files.
 //!
 //! Revisions of different lineages cannot be compared. So a member without files is saved too, unless it is connected to the named one and ignores no peer.
 
@@ -258,19 +258,21 @@ impl Examined {
         reported.unwrap_or(revision)
     }
 
+    /// Returns the highest revision that a peer has reported to it since it has lost its files.
+    #[expect(
+        clippy::cast_possible_truncation,
+        reason = "revisions are far below 2^53"
+    )]
+    fn peer_revision(&self) -> i64 {
+        self.metric("quorate_server_peer_revision") as i64
+    }
+
     /// Returns the reasons to doubt that this member has the newest data of all `members`.
     fn doubts(&self, members: &[Examined]) -> Vec<String> {
         let mut doubts = Vec::new();
-        let (revision, _) = self.progress();
-        #[expect(
-            clippy::cast_possible_truncation,
-            reason = "revisions are far below 2^53"
-        )]
-        let peer_revision = self.metric("quorate_server_peer_revision") as i64;
-        if self.loss().is_some() && peer_revision > revision {
-            doubts.push(format!(
-                "a peer has reported revision {peer_revision} to it"
-            ));
+        let reported = members.iter().map(Examined::peer_revision).max();
+        if let Some(revision) = reported.filter(|revision| *revision > self.revision_max()) {
+            doubts.push(format!("a peer has reported revision {revision} before"));
         }
         for other in members {
             let id = other.member.id;
@@ -415,6 +417,7 @@ mod tests {
             ("k2 ?0 ?0", (Search, 1)),
             ("n2 ?0 x0", (Search, 1)),
             ("o2 x0 x0", (Search, 1)),
+            ("o2 n7 x0", (Search, 2)),
             ("o9 x0 x0", (Restore, 1)),
             ("o2 x0 w9", (Survivor, 3)),
             ("o2 x0 u9", (Survivor, 3)),

@@ -21,19 +21,6 @@ fn assert_reaches(seed: u64, name: &str) {
     );
 }
 
-/// The member has restarted with room for fewer digests, and applies more entries than that after a snapshot.
-#[test]
-fn digests_are_checked_by_the_limits_of_their_member() {
-    let report = run_seed(93_101_151, &ShrinkOptions::default(), Trace::Off);
-    assert_eq!(report.ended, RunResult::Clean);
-    assert!(
-        report
-            .coverage
-            .count("digest displaced under smaller limits")
-            > 0
-    );
-}
-
 #[test]
 fn member_without_writes_is_not_repaired_from_another_history() {
     assert_reaches(

@@ -167,6 +167,25 @@ fn faults_c7_crash_at_any_snapshot_install_step_leaves_old_or_new_state() {
     }
 }
 
+/// The member has restarted with room for fewer digests, and applies more entries than that right after a snapshot.
+#[test]
+fn digests_are_checked_by_the_limits_of_their_member() {
+    let (mut world, behind) = cluster_with_lagging_member(1);
+    world.kill(behind, false, 1);
+    let limits = &mut world.world.machines.get_mut(&behind).unwrap().limits;
+    limits.thresholds.recent_digests = 2;
+    limits.sync_ms = 20;
+    world.heal();
+    for i in 0..300 {
+        if let Some(leader) = world.leader() {
+            world.put(leader, "during", &i.to_string());
+        }
+        world.run_ms(2);
+    }
+    assert!(world.hits("digest displaced under smaller limits") > 0);
+    world.heal_and_check();
+}
+
 #[test]
 fn faults_18_consecutive_snapshots_during_compactions_lose_no_write() {
     for seed in 30..36 {

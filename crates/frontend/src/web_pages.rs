@@ -4,8 +4,8 @@
 //! |---|---|
 //! | an origin that `cors` lists, or any if it has `*` | always |
 //! | another origin | that is the member's own, and so is the host name |
-//! | no origin, from a browser | the host name is the member's own, or the path is public |
-//! | no origin, from another program | always |
+//! | no origin, a `GET` or `HEAD` from a browser | the host name is the member's own, or the path is public |
+//! | no origin, anything else | always |
 //!
 //! With TLS, each host name is the member's own, because the browser checks it against the certificate.
 use hyper::http::request::Parts;
@@ -22,11 +22,12 @@ const PUBLIC_PATHS: [&str; 5] = ["health", "livez", "metrics", "readyz", "versio
 pub(crate) fn refusal(options: &HttpOptions, head: &Parts, is_tls: bool) -> Option<HttpResponse> {
     let origin = browser::origin(&head.headers);
     let is_browser = browser::is_browser(&head.headers);
-    if origin.is_none() && (!is_browser || is_public(head.uri.path())) {
+    // A browser leaves out the origin only of a `GET` or `HEAD`.
+    let may_be_of_page = is_browser && head.method.is_safe() && !is_public(head.uri.path());
+    if origin.is_none() && !may_be_of_page {
         return None;
     }
     let authority = browser::authority(head);
-    // A browser sends no origin with a `GET` to the page's own one.
     let page = origin.map_or_else(|| format!("http://{authority}"), str::to_owned);
     if options.lists_origin(&page) {
         return None;
@@ -61,6 +62,15 @@ mod tests {
     const REBOUND_ORIGIN: (&str, &str) = ("origin", "http://page.example:2379");
     const UPGRADE: (&str, &str) = ("upgrade", "websocket");
 
+    /// A page in Firefox that has replaced all fields that it can.
+    const DISGUISED: [(&str, &str); 5] = [
+        REBOUND,
+        ("user-agent", "curl/8"),
+        ("accept-language", ""),
+        ("accept-encoding", "identity"),
+        ("connection", "keep-alive"),
+    ];
+
     fn status(cors: &[&str], path: &str, fields: &[(&'static str, &str)]) -> u16 {
         let mut options = HttpOptions::default();
         options.cors.extend(cors.iter().map(ToString::to_string));
@@ -81,6 +91,7 @@ mod tests {
             (&[REBOUND, REBOUND_ORIGIN], 421),
             (&[REBOUND, REBOUND_ORIGIN, BROWSER, UPGRADE], 421),
             (&[REBOUND, BROWSER], 421),
+            (&DISGUISED, 421),
         ] {
             for cors in [&[][..], &["http://other.example"]] {
                 assert_eq!(status(cors, "/v2/keys", fields), expected, "{fields:?}");
@@ -104,9 +115,11 @@ mod tests {
 
     #[test]
     fn programs_and_people_are_served() {
+        let node = [&DISGUISED[..], &[("sec-fetch-mode", "cors")]].concat();
         for fields in [
             &[REBOUND][..],
             &[REBOUND, POWERSHELL],
+            &node,
             &[REBOUND, REBOUND_ORIGIN, UPGRADE],
             &[REBOUND, ("origin", "http://localhost/"), UPGRADE],
             &[BROWSER],

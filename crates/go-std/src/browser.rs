@@ -4,7 +4,7 @@
 //! owner that he lets resolve to the server (DNS rebinding).
 use std::net::IpAddr;
 
-use http::header::{HOST, ORIGIN, USER_AGENT};
+use http::header::{ACCEPT_ENCODING, ACCEPT_LANGUAGE, CONNECTION, HOST, ORIGIN, USER_AGENT};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName};
 
@@ -29,7 +29,16 @@ pub fn origin(headers: &HeaderMap) -> Option<&str> {
 #[must_use]
 pub fn is_browser(headers: &HeaderMap) -> bool {
     let agent = field(headers, USER_AGENT).unwrap_or("");
-    agent.contains("AppleWebKit/") || agent.contains("Gecko/")
+    agent.contains("AppleWebKit/") || agent.contains("Gecko/") || has_fields_of_firefox(headers)
+}
+
+/// Returns true for the fields that Firefox sends to a host name without TLS. It lets a page replace the user agent, but neither
+/// remove one of these fields nor add `Sec-Fetch-Mode`, which tells Node's `fetch` from it.
+fn has_fields_of_firefox(headers: &HeaderMap) -> bool {
+    headers.contains_key(ACCEPT_LANGUAGE)
+        && headers.contains_key(ACCEPT_ENCODING)
+        && field(headers, CONNECTION) == Some("keep-alive")
+        && !headers.contains_key("sec-fetch-mode")
 }
 
 /// Returns false if a page of another origin has sent the request.

@@ -10,9 +10,10 @@ use quorate_limits::{Denial, Limiter, Stores, Ticket};
 
 use super::context::Context;
 
-/// Interval at which a write asks again while the guard decides, and the most times that it does.
-const GUARD_POLL: Duration = Duration::from_millis(2);
-const GUARD_POLLS_MAX: u32 = 500;
+/// Interval at which a write that waits asks again.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// Most times that a write asks again while the quota guard decides or the usage is counted anew.
+const UNDECIDED_POLLS_MAX: u32 = 500;
 
 /// Runs `work` with the stores that the context has cached, which saves a lock.
 fn with_stores<T>(context: &Context, work: impl FnOnce(Stores<'_>) -> T) -> T {
@@ -85,15 +86,15 @@ pub(super) async fn admit(
         if context.now_ms() >= ends_ms {
             return Err(Status::TIMEOUT);
         }
-        tokio::time::sleep(GUARD_POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     let mut polls = 0;
     loop {
-        if let Some(decided) = decide(context, request, identity, polls < GUARD_POLLS_MAX) {
+        if let Some(decided) = decide(context, request, identity, polls < UNDECIDED_POLLS_MAX) {
             return decided;
         }
         polls += 1;
-        tokio::time::sleep(GUARD_POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -38,6 +38,13 @@ impl Run {
             self.is_misled() || self.is_of_source(revision),
             "the copy is exact",
             || format!("at revision {revision}"),
+        )?;
+        let copied = self.follower.record().auth.revision;
+        let needed = self.source.auth_revisions.get(&revision);
+        check(
+            self.is_misled() || needed.is_none_or(|&needed| copied >= needed),
+            "no write overtakes a revocation",
+            || format!("revision {revision} needs auth revision {needed:?}, not {copied}"),
         )
     }
 

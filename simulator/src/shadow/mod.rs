@@ -5,6 +5,7 @@
 //! | check | holds if |
 //! |---|---|
 //! | the copy is exact | at each of its revisions it has the keys of the source, unless that was restored or has dropped an event |
+//! | no write overtakes a revocation | it has a revision only with the users and roles that the source had then, or with later ones |
 //! | equal hashes are right | it has them at each revision at which a comparison has found equal hashes, in any case |
 //! | reads are current | a linearizable read gets all revisions that the source had at its arrival |
 //! | it stops only for a reason | the source was restored, or has dropped an event |

@@ -1,5 +1,5 @@
 //! The source: its responses, its restores, and the states that it has had.
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -19,6 +19,8 @@ pub(super) struct Source {
     pub(super) store: Store,
     /// Each revision that it has had, with its contents. After a restore there are several for one revision.
     pub(super) states: BTreeSet<(i64, u64)>,
+    /// The auth revision at which each revision was written.
+    pub(super) auth_revisions: BTreeMap<i64, u64>,
     pub(super) restores: u32,
     /// A snapshot, and its index.
     backup: Option<(ImageReader, u64)>,
@@ -31,18 +33,22 @@ impl Source {
         Self {
             store,
             states,
+            auth_revisions: BTreeMap::new(),
             restores: 0,
             backup: None,
         }
     }
 
     pub(super) fn write(&mut self, random: &mut Random) {
+        let revision = self.store.revision();
         // A request that fails is an entry all the same.
-        let _ = self
-            .store
-            .apply(&requests::draw(random, self.store.revision()));
+        let _ = self.store.apply(&requests::draw(random, revision));
         self.states
             .insert((self.store.revision(), self.store.contents()));
+        if self.store.revision() > revision {
+            self.auth_revisions
+                .insert(self.store.revision(), self.auth_state().revision);
+        }
     }
 
     /// Takes a backup, or returns to the one that it has. A restore from a snapshot begins a new log, and one of a volume does not.

@@ -107,10 +107,10 @@ impl Follower {
         }
     }
 
-    /// Returns true if a revision must wait for a round. Without a connection none comes, and the copy keeps all that has arrived.
+    /// Returns true if a revision must wait for a round.
     pub(super) fn awaits_clearance(&self, revision: i64) -> bool {
         let may_have_users = self.options.logs_in || self.record.auth.is_enabled;
-        may_have_users && self.link.is_verified() && revision > self.auth.cleared_revision
+        may_have_users && revision > self.auth.cleared_revision
     }
 
     pub(super) fn begin_auth_round(&mut self) {

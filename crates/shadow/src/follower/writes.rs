@@ -76,7 +76,8 @@ impl Follower {
         if !batch.is_empty() {
             self.write(batch);
         } else if !self.link.is_verified() && self.queue.front().is_some() {
-            // The queued revisions wait for leases that cannot be requested now. They come again with the next watch.
+            // The queued revisions wait for leases or permissions that cannot be requested now. They come again with
+            // the next watch.
             self.queue.restart_after(copy.current_revision());
         }
     }

@@ -14,7 +14,8 @@ pub struct RootKey {
 
 impl RootKey {
     /// Takes the key from a stored hash. Returns `None` if that is no bcrypt hash.
-    pub(crate) fn of_hash(hash: &[u8]) -> Option<Self> {
+    #[must_use]
+    pub fn of_hash(hash: &[u8]) -> Option<Self> {
         let (settings, digest) = password::split(hash)?;
         Some(Self {
             settings: settings.to_vec(),

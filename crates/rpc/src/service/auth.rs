@@ -10,6 +10,7 @@ use quorate_proto::etcdserverpb as pb;
 
 use super::context::{Context, decode, decode_ref};
 use super::kv::panic_on_unexpected_result;
+use super::v2_root;
 
 /// Maximum length of the name of a user or role, in bytes.
 ///
@@ -56,6 +57,10 @@ pub(super) fn authenticate(
         let mut time_budget = TimeBudget(Duration::from_millis(context.request_timeout_ms()));
         // Catch up first, so that the password is checked against the latest auth state.
         time_budget.wait_for(context.own_read_index()).await?;
+        if let Some(token) = v2_root::log_in(&context, &call, &request).await? {
+            let header = Some(context.header_now());
+            return Ok(context.encode(&pb::AuthenticateResponse { header, token }));
+        }
         let pool = context.pool(&call);
         loop {
             let check = context.auth().password_check(&request.name)?;
@@ -143,6 +148,7 @@ pub(super) fn handle_replicated_request(
     let call = call.clone();
     UnaryResponse::later(async move {
         check_password(method, &body)?;
+        v2_root::check(&context, &call, method)?;
         let identity = context.identity(&call).await?;
         let request = decode_request(&context, &call, &identity, method, body).await?;
         let proposal = context

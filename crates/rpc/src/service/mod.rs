@@ -27,6 +27,7 @@ mod route_body;
 mod shadow;
 mod snapshot;
 mod v2;
+mod v2_root;
 mod watch;
 mod watch_driver;
 mod watch_owners;

@@ -13,6 +13,7 @@ use quorate_proto::etcdserverpb::TxnRequest;
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_v2::{Error, Layout, Tree};
 
+use super::v2_root::ROOT;
 use super::{Extras, ShadowLink};
 
 const V2_DATA: &str = "the request includes the keys of the v2 API, which v2 authentication protects; enable v3 authentication to \
@@ -152,6 +153,17 @@ impl Withheld {
     /// Returns true if only v2 authentication is on, or the store cannot tell.
     pub(super) fn protects_v2(&self) -> bool {
         !self.auth.is_enabled() && self.v2_state() != V2State::Open
+    }
+
+    /// Returns the password hash of the v2 user `root`, if only v2 authentication is on.
+    pub(super) fn v2_root_hash(&self) -> Option<String> {
+        if !self.protects_v2() {
+            return None;
+        }
+        let reader = self.stores.reader();
+        let read = || Tree::read(&self.layout, &reader, |tree| tree.user(ROOT));
+        let root = quorate_backend::permit_file_read(read).ok()??;
+        Some(root.password)
     }
 
     /// Reads a value only if v2 authentication was ever on or a tree was imported, and the cache then keeps it.

@@ -102,8 +102,16 @@ fn v2_authentication_keeps_its_keys_from_v3_clients_until_these_log_in() {
 
     assert_has(&v3("doctor"), &["only v2 authentication is enabled"]);
 
-    member.ctl("user add root:r").unwrap();
-    member.ctl("auth enable").unwrap();
+    // Otherwise anybody could become the v3 root, and read the keys.
+    for login in ["", "--user=root:wrong", "--auth-jwt-token=made-up"] {
+        for line in ["user add root:mine", "role add root", "auth enable"] {
+            let refusal = v3(format!("{login} {line}").trim());
+            assert_has(&refusal, &["log in with the password of its user root"]);
+        }
+    }
+    assert_has(&v3("user list"), &["exit 0"]);
+    member.ctl("--user=root:r user add root:r").unwrap();
+    member.ctl("--user=root:r auth enable").unwrap();
     let tree = v3("--user=root:r get --prefix /v2store/");
     assert_has(&tree, &["secret"]);
     assert_lacks(&tree, "$2a$");

@@ -92,8 +92,8 @@ fn tree_moves_from_a_data_directory_and_on_through_a_file_and_over_http() {
     );
     let second = Member::start(&[]);
     for member in [&first, &second, &third] {
-        member.ctl("user add root:v3").unwrap();
-        member.ctl("auth enable").unwrap();
+        member.ctl("--user=root:secret user add root:v3").unwrap();
+        member.ctl("--user=root:secret auth enable").unwrap();
     }
     assert_has(
         &first

@@ -116,10 +116,13 @@ mod tests {
     #[test]
     fn programs_and_people_are_served() {
         let node = [&DISGUISED[..], &[("sec-fetch-mode", "cors")]].concat();
+        let mut python = DISGUISED;
+        python.reverse();
         for fields in [
             &[REBOUND][..],
             &[REBOUND, POWERSHELL],
             &node,
+            &python,
             &[REBOUND, REBOUND_ORIGIN, UPGRADE],
             &[REBOUND, ("origin", "http://localhost/"), UPGRADE],
             &[BROWSER],

@@ -32,11 +32,12 @@ pub fn is_browser(headers: &HeaderMap) -> bool {
     agent.contains("AppleWebKit/") || agent.contains("Gecko/") || has_fields_of_firefox(headers)
 }
 
-/// Returns true for the fields that Firefox sends to a host name without TLS. It lets a page replace the user agent, but neither
-/// remove one of these fields nor add `Sec-Fetch-Mode`, which tells Node's `fetch` from it.
+/// Returns true for the fields that Firefox sends to a host name without TLS, in its order. A page can replace the user agent, but
+/// can neither remove nor move these fields. Node's `fetch` sends them too, but with `Sec-Fetch-Mode`, which a page cannot add.
 fn has_fields_of_firefox(headers: &HeaderMap) -> bool {
-    headers.contains_key(ACCEPT_LANGUAGE)
-        && headers.contains_key(ACCEPT_ENCODING)
+    let mut names = headers.keys();
+    names.any(|name| name == ACCEPT_LANGUAGE)
+        && names.any(|name| name == ACCEPT_ENCODING)
         && field(headers, CONNECTION) == Some("keep-alive")
         && !headers.contains_key("sec-fetch-mode")
 }

@@ -180,7 +180,7 @@ impl Limiter {
 
 impl State {
     /// Checks the puts of one branch of a request against the rules: the success branch if `succeeds`. Counts a refusal.
-    /// A write that `may_wait` is not refused by counts that need a walk.
+    /// A write that `may_wait` is not refused by counts that need a walk, now or after a running compaction.
     fn admit(
         &mut self,
         now_ms: u64,
@@ -199,7 +199,8 @@ impl State {
         };
         let admit = |put: &_| self.ledger.admit(put, &mut ticket, &mut context);
         if let Err(account_index) = visit_branch(request, succeeds, admit) {
-            if may_wait && self.ledger.needs_walk(stores) {
+            let is_compacting = reader.finished_compact_revision() < reader.compact_revision();
+            if may_wait && (is_compacting || self.ledger.needs_walk(stores)) {
                 return Err(Denial::Undecided);
             }
             let limited = self

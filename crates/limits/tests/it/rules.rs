@@ -210,3 +210,24 @@ fn deletion_that_is_compacted_before_it_is_counted_makes_room() {
     member.put("/a/new", 1).unwrap();
     member.put("/a/more", 1).unwrap_err();
 }
+
+#[test]
+fn write_waits_for_a_running_compaction_instead_of_being_refused() {
+    let mut member = Member::new(Off, &["prefix=/a/ history-bytes=1MB"]);
+    member.put("/a/large", 300_000).unwrap();
+    // This read holds the compaction up.
+    let range = quorate_proto::etcdserverpb::RangeRequest {
+        key: "/a/large".into(),
+        ..Default::default()
+    };
+    let pinned = member
+        .handles
+        .reader
+        .pin_range(&range, quorate_mvcc::ReadLimit::NONE);
+    while member.put("/a/large", 300_000).is_ok() {}
+    member.compact();
+    assert_eq!(member.put("/a/large", 300_000), Err("Undecided".to_owned()));
+    drop(pinned);
+    member.applier.flush().unwrap();
+    member.put("/a/large", 300_000).unwrap();
+}

@@ -42,7 +42,7 @@ impl Run {
         let copied = self.follower.record().auth.revision;
         let needed = self.source.auth_revisions.get(&revision);
         check(
-            self.is_misled() || needed.is_none_or(|&needed| copied >= needed),
+            self.is_misled() || self.was_forced || needed.is_none_or(|&needed| copied >= needed),
             "no write overtakes a revocation",
             || format!("revision {revision} needs auth revision {needed:?}, not {copied}"),
         )

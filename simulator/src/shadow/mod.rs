@@ -5,7 +5,7 @@
 //! | check | holds if |
 //! |---|---|
 //! | the copy is exact | at each of its revisions it has the keys of the source, unless that was restored or has dropped an event |
-//! | no write overtakes a revocation | it has a revision only with the users and roles that the source had then, or with later ones |
+//! | no write overtakes a revocation | it has a revision only with the users and roles that the source had then, or with later ones, until a forced promotion |
 //! | equal hashes are right | it has them at each revision at which a comparison has found equal hashes, in any case |
 //! | reads are current | a linearizable read gets all revisions that the source had at its arrival |
 //! | it stops only for a reason | the source was restored, or has dropped an event |
@@ -98,6 +98,8 @@ struct Run {
     read: Option<Read>,
     /// Time of the last request for the promotion.
     promotion_ms: u64,
+    /// True once a forced promotion was requested.
+    was_forced: bool,
     is_promoted: bool,
     events: u64,
     trace: Trace,
@@ -173,6 +175,7 @@ impl Run {
             fetched_ms: None,
             read: None,
             promotion_ms: 0,
+            was_forced: false,
             is_promoted: false,
             events: 0,
             trace,
@@ -259,6 +262,7 @@ impl Run {
         }
         self.promotion_ms = self.now_ms;
         let is_forced = self.random.one_in(8);
+        self.was_forced |= is_forced;
         self.handle(Event::Promote { is_forced })
     }
 
@@ -287,5 +291,44 @@ impl Run {
             self.now_ms,
             &String::from_iter(text.chars().take(LINE_CHARS_MAX)),
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_proto::etcdserverpb::PutRequest;
+
+    use super::*;
+
+    #[test]
+    fn write_that_waits_for_permissions_is_kept_for_a_forced_promotion() {
+        let mut run = Run::new(1, Trace::Off);
+        run.faults.clear();
+        run.delay_ms_max = 0;
+        run.install(&run.source.store.snapshot());
+        let wait = |run: &mut Run| (0..300).for_each(|_| run.step().unwrap());
+        wait(&mut run);
+        let put = Request::Put(PutRequest {
+            key: "k".into(),
+            ..PutRequest::default()
+        });
+        let source = &mut run.source;
+        let revision = source
+            .store
+            .apply(&put)
+            .map(|_| source.store.revision())
+            .unwrap();
+        source.states.insert((revision, source.store.contents()));
+        // The event arrives, and the link is cut before the users are checked.
+        run.work().unwrap();
+        run.cut_until_ms = u64::MAX;
+        wait(&mut run);
+        assert_eq!(run.follower.state(), State::Disconnected);
+        assert_eq!(run.copy.revision(), revision - 1);
+
+        run.handle(Event::Promote { is_forced: true }).unwrap();
+        run.work().unwrap();
+        assert!(run.is_promoted);
+        assert_eq!(run.copy.revision(), revision);
     }
 }

@@ -107,10 +107,10 @@ impl Follower {
         }
     }
 
-    /// Returns true if a revision must wait for a round.
+    /// Returns true if a revision must wait for a round. A forced promotion keeps all that has arrived, with the users as they are.
     pub(super) fn awaits_clearance(&self, revision: i64) -> bool {
         let may_have_users = self.options.logs_in || self.record.auth.is_enabled;
-        may_have_users && revision > self.auth.cleared_revision
+        may_have_users && !self.is_forced() && revision > self.auth.cleared_revision
     }
 
     pub(super) fn begin_auth_round(&mut self) {

@@ -123,9 +123,11 @@ impl Follower {
                 self.close_watch();
             }
         }
+        // Without a connection, queued revisions that wait for leases or permissions stay until the source can send them again.
+        let is_waiting = self.link.is_verified && self.queue.front().is_some();
+        let is_all_written = self.local == Local::Idle && !is_waiting && !self.is_forced();
         let link = &mut self.link;
         let now_ms = self.now.ms;
-        let is_all_written = self.local == Local::Idle && self.queue.front().is_none();
         match link.phase {
             Phase::Closed { due_ms } if is_all_written && now_ms >= due_ms => self.probe(copy),
             Phase::Probed => self.begin_watch(),
@@ -163,7 +165,6 @@ impl Follower {
             }
         }
         let key = self.link.newest_key().map(|kv| kv.key.clone());
-        self.queue.restart_after(revision);
         self.link.phase = Phase::Probing;
         let last_compacted = copy.compact_revision() - 1;
         self.call(Call::Probe {
@@ -177,7 +178,7 @@ impl Follower {
     /// Handles the result of a probe: follows the source if it has the history of the copy, halts if it has another one, and needs
     /// a new snapshot if the source has compacted too far to tell.
     pub(super) fn handle_probe(&mut self, probe: Probe) {
-        let revision = self.queue.received();
+        let (revision, _) = self.link.newest;
         if !self.check_header(probe.header, revision) || !self.check_status(&probe.status) {
             return;
         }
@@ -189,6 +190,7 @@ impl Follower {
                 );
             }
             Found::Key(found) if found.as_ref() == self.link.newest_key() => {
+                self.queue.restart_after(revision);
                 // The first probe after a snapshot shows how far behind a snapshot leaves the copy.
                 if self.record.is_fresh(self.now) {
                     self.record.copy_gap = Some(self.gap());

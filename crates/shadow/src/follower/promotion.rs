@@ -41,7 +41,7 @@ impl Follower {
     pub(super) fn begin_promotion(&mut self, is_forced: bool) {
         if is_forced {
             self.promotion = Some(Promoting::Forced);
-            return;
+            return self.fail("a forced promotion has begun".to_owned());
         }
         let first_poll = self.polls.sent + 1;
         self.polls.hurry();
@@ -54,6 +54,11 @@ impl Follower {
             let reason = self.reason().to_owned();
             self.refuse_planned(|| format!("the shadow is not following its source: {reason}"));
         }
+    }
+
+    /// Returns true while a forced promotion writes the revisions that have arrived. There is no connection meanwhile.
+    pub(super) fn is_forced(&self) -> bool {
+        matches!(self.promotion, Some(Promoting::Forced))
     }
 
     /// Refuses a planned promotion if a poll shows that the source's revision has changed since the promotion's first poll.
@@ -80,7 +85,7 @@ impl Follower {
         }
     }
 
-    /// Ends the shadow once a planned promotion is proven, or once a forced one has no write in progress. Only a forced one needs
+    /// Ends the shadow once a planned promotion is proven, or once a forced one has nothing more to write. Only a forced one needs
     /// a bump of the revision, because the source may have had later revisions than the copy.
     pub(super) fn advance_promotion(&mut self, copy: &Reader) {
         if self.link.phase == Phase::Ended {
@@ -89,7 +94,11 @@ impl Follower {
         let needs_bump = match self.promotion {
             // An earlier write with an unknown result need not be awaited. It fails after the bump, which compacts the
             // revision that it reads.
-            Some(Promoting::Forced) if !matches!(self.local, Local::Writing { .. }) => true,
+            Some(Promoting::Forced)
+                if !matches!(self.local, Local::Writing { .. } | Local::Inspecting) =>
+            {
+                true
+            }
             Some(Promoting::Planned(mut planned)) => {
                 let is_proven = self.prove(&mut planned);
                 self.promotion = Some(Promoting::Planned(planned));

@@ -6,7 +6,7 @@ use quorate_mvcc::Reader;
 use quorate_proto::etcdserverpb::CompactionRequest;
 use quorate_proto::membershippb::ClusterVersionSetRequest;
 
-use super::{Follower, Phase, Promoting};
+use super::{Follower, Phase};
 use crate::Action;
 use crate::leases::Leases;
 use crate::proof::other_data;
@@ -36,15 +36,15 @@ pub(super) enum Local {
 }
 
 impl Follower {
-    /// Starts the next write to the copy, unless the follower has stopped or a forced promotion waits. After the start
+    /// Starts the next write to the copy, unless the follower has stopped. After the start
     /// or a failed write, the copy must first settle: the driver waits until no earlier write can take effect any more.
     pub(super) fn advance_writes(&mut self, copy: &Reader) {
         let has_stopped = matches!(self.link.phase, Phase::Halted | Phase::Ended);
-        if has_stopped || matches!(self.promotion, Some(Promoting::Forced)) {
+        if has_stopped {
             return;
         }
         match self.local {
-            Local::Unsettled { due_ms } if self.now.ms >= due_ms => {
+            Local::Unsettled { due_ms } if self.now.ms >= due_ms && !self.is_forced() => {
                 self.local = Local::Settling;
                 self.actions.push(Action::Settle);
             }
@@ -75,10 +75,6 @@ impl Follower {
         let batch = Vec::from_iter(without_revisions(others).chain(revisions));
         if !batch.is_empty() {
             self.write(batch);
-        } else if !self.link.is_verified() && self.queue.front().is_some() {
-            // The queued revisions wait for leases or permissions that cannot be requested now. They come again with
-            // the next watch.
-            self.queue.restart_after(copy.current_revision());
         }
     }
 

@@ -5,6 +5,9 @@ use base64::engine::general_purpose::STANDARD;
 
 use crate::password;
 
+/// The subject of the proof that is the token of the v2 API's user `root`.
+const V2_TOPIC: &str = "v2 root";
+
 /// A key for HMAC-SHA256 that consists of the digest in the bcrypt hash of the root password.
 #[derive(Debug)]
 pub struct RootKey {
@@ -47,6 +50,18 @@ impl RootKey {
     pub fn verify(&self, topic: &str, body: &[u8], proof: &str) -> bool {
         let is_valid = |tag: Vec<u8>| hmac::verify(&self.key, &message(topic, body), &tag).is_ok();
         STANDARD.decode(proof).is_ok_and(is_valid)
+    }
+
+    /// Returns the token by which a v3 client shows that it has this key of the v2 API's user `root`.
+    #[must_use]
+    pub fn v2_token(&self) -> String {
+        self.prove(V2_TOPIC, &[])
+    }
+
+    /// Returns true for the [`v2_token`](Self::v2_token) of this key.
+    #[must_use]
+    pub fn is_v2_token(&self, token: &str) -> bool {
+        self.verify(V2_TOPIC, &[], token)
     }
 }
 

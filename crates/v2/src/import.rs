@@ -4,6 +4,7 @@ use quorate_proto::etcdserverpb::compare::{CompareResult, TargetUnion};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{RequestOp, TxnRequest};
 
+use crate::account::ROOT;
 use crate::auth::{put_role, put_user};
 use crate::layout::{IMPORT_RUNNING, Part, format_ttl};
 use crate::{Dump, Error, Layout, Node, txn};
@@ -96,20 +97,17 @@ impl Import {
 /// since its keys must have the same revision.
 fn batches(layout: &Layout, dump: &Dump) -> Vec<Vec<RequestOp>> {
     let nodes = dump.nodes.values().map(|node| put_node(layout, node));
-    let users = dump.users.iter().map(|user| put_user(layout, user));
+    let (root, others): (Vec<_>, Vec<_>) = dump.users.iter().partition(|user| user.name == ROOT);
+    let users = others.into_iter().map(|user| put_user(layout, user));
     let roles = dump.roles.iter().map(|role| vec![put_role(layout, role)]);
-    let enable_auth = dump
-        .is_auth_enabled
-        .then(|| vec![txn::put(layout.auth_enabled.clone(), "true")]);
+    // The switch comes first, so that it keeps all that follows from v3 clients. Only the user `root` can write after it.
+    let mut first = Vec::from_iter(root.into_iter().flat_map(|user| put_user(layout, user)));
+    if dump.is_auth_enabled {
+        first.push(txn::put(layout.auth_enabled.clone(), "true"));
+    }
     let mut batches: Vec<Vec<RequestOp>> = Vec::new();
     let mut batch_bytes = 0;
-    // The switch comes first, so that it keeps all that follows from v3 clients.
-    for ops in enable_auth
-        .into_iter()
-        .chain(nodes)
-        .chain(users)
-        .chain(roles)
-    {
+    for ops in [first].into_iter().chain(nodes).chain(users).chain(roles) {
         let bytes: usize = ops.iter().map(put_bytes).sum();
         match batches.last_mut() {
             Some(batch)

@@ -21,6 +21,16 @@ pub struct Tree<'a> {
     pub(crate) indexes: Indexes,
 }
 
+fn retry_if_compacted<T>(mut read: impl FnMut() -> Result<T, Error>) -> Result<T, Error> {
+    for _ in 0..READ_ATTEMPTS_MAX {
+        match read() {
+            Err(Error::Store(StoreError::Compacted)) => {}
+            result => return result,
+        }
+    }
+    Err(StoreError::Compacted.into())
+}
+
 impl<'a> Tree<'a> {
     /// Calls `read` with the tree at the current revision. Calls it again, a limited number of times, if a compaction removes
     /// this revision meanwhile.
@@ -32,42 +42,35 @@ impl<'a> Tree<'a> {
         reader: &'a Reader,
         mut read: impl FnMut(&Tree<'a>) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        for _ in 0..READ_ATTEMPTS_MAX {
-            match Self::current(layout, reader).and_then(|tree| read(&tree)) {
-                Err(Error::Store(StoreError::Compacted)) => {}
-                result => return result,
-            }
-        }
-        Err(StoreError::Compacted.into())
+        retry_if_compacted(|| read(&Self::current(layout, reader)?))
     }
 
     /// Returns the tree at the current revision of the store. Fails while an import runs.
     fn current(layout: &'a Layout, reader: &'a Reader) -> Result<Self, Error> {
-        let mut tree = Self {
-            layout,
-            reader,
-            revision: reader.current_revision(),
-            indexes: Indexes::default(),
-        };
+        let mut tree = Self::without_indexes(layout, reader);
         tree.indexes = Indexes::new(tree.record(&layout.import)?.as_ref())?;
         Ok(tree)
     }
 
-    /// Returns true if authentication is on in the tree that an import is writing, which [`Self::read`] does not offer.
+    /// Works like [`Self::read`], but also while an import runs. The tree is then incomplete, and its indexes are wrong.
     ///
     /// # Errors
-    /// The store fails.
-    pub fn is_auth_enabled_during_import(
+    /// Those of `read`.
+    pub fn read_accounts<T>(
         layout: &'a Layout,
         reader: &'a Reader,
-    ) -> Result<bool, Error> {
-        let tree = Self {
+        read: impl Fn(&Tree<'a>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        retry_if_compacted(|| read(&Self::without_indexes(layout, reader)))
+    }
+
+    fn without_indexes(layout: &'a Layout, reader: &'a Reader) -> Self {
+        Self {
             layout,
             reader,
             revision: reader.current_revision(),
             indexes: Indexes::default(),
-        };
-        tree.is_auth_enabled()
+        }
     }
 
     /// Returns the tree at an earlier revision.

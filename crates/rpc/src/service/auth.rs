@@ -148,7 +148,7 @@ pub(super) fn handle_replicated_request(
     let call = call.clone();
     UnaryResponse::later(async move {
         check_password(method, &body)?;
-        v2_root::check(&context, &call, method)?;
+        v2_root::check_auth_call(&context, &call, method).await?;
         let identity = context.identity(&call).await?;
         let request = decode_request(&context, &call, &identity, method, body).await?;
         let proposal = context

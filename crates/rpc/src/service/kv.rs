@@ -133,8 +133,10 @@ fn replicate(
     size: ResponseSize,
     encode: impl Fn(&Context, ApplyResult) -> Message + 'static,
 ) -> UnaryResponse {
-    // The fast path applies if neither the memory, nor the caller's identity, nor the limits need a wait.
-    if let Some(memory) = size.try_reserve(call)
+    let names_v2 = context.withheld.names_v2(&request.operation());
+    // The fast path applies if neither the v2 keys, nor the memory, nor the caller's identity, nor the limits need a wait.
+    if !names_v2
+        && let Some(memory) = size.try_reserve(call)
         && let Some(Ok(identity)) = context.try_identity(call)
         && let Some(admitted) = limits::try_admit(context, &request, &identity)
     {
@@ -163,6 +165,9 @@ fn replicate(
     let context = context.clone();
     let call = call.clone();
     UnaryResponse::later(async move {
+        if names_v2 {
+            super::v2_root::check_write(&context, &call, &request.operation()).await?;
+        }
         let identity = context.identity(&call).await?;
         let memory = size.reserve(&context, &call, &identity).await?;
         let _ticket = limits::admit(&context, &request, &identity).await?;
@@ -196,7 +201,6 @@ pub(super) fn put(
         ));
     }
     validate::put(&request)?;
-    context.withheld.check(&Operation::Put(&request))?;
     let kept_bytes = kept_values::of_put(&context.reader(), &request);
     if kept_values::must_wait(kept_bytes) {
         let cost_bytes = put_cost(&request);
@@ -236,7 +240,6 @@ pub(super) fn delete_range(
 ) -> Result<UnaryResponse, Status> {
     let request: pb::DeleteRangeRequest = decode_ref(&body)?;
     validate::delete_range(&request)?;
-    context.withheld.check(&Operation::DeleteRange(&request))?;
     let encode = |context: &Context, applied| match applied {
         ApplyResult::DeleteRange(result) => encode::delete_range(
             &context.whole_header(result.revision),
@@ -269,7 +272,6 @@ pub(super) fn txn(
     if is_read_only(&request) {
         return Ok(read_only_txn(context, call, request));
     }
-    context.withheld.check(&Operation::Txn(&request))?;
     let kept_bytes = kept_values::of_txn(&context.reader(), &request);
     if kept_values::must_wait(kept_bytes) {
         let cost_bytes = txn_cost(&request);

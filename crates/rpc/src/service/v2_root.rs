@@ -1,40 +1,57 @@
-//! The login of the v2 user `root` as a v3 client, while only v2 authentication is on.
+//! The v2 user `root` as a v3 client, while only v2 authentication is on.
 //!
-//! Whoever enables v3 authentication can read the v2 keys afterwards. So only that user may change the v3 users and roles until then.
-//! Its token is good for nothing else. Differs from etcd, whose v3 users cannot reach the v2 store.
-use quorate_auth::{RootKey, password};
+//! Only that user may then write the v2 keys, as an import does. It alone may also change the v3 users and roles, because whoever
+//! enables v3 authentication can read these keys. Differs from etcd, whose v3 clients cannot reach the v2 store.
+//!
+//! A write is applied with the state of its entry, so the member catches up before it decides.
+use quorate_auth::{Operation, RootKey};
 use quorate_frontend::{Call, Code, Method, Status};
 use quorate_proto::etcdserverpb::AuthenticateRequest;
 
 use super::context::Context;
 
-pub(super) const ROOT: &str = "root";
-
-/// The subject of the proof that serves as the token.
-const TOPIC: &str = "v3 accounts";
-
 const REFUSAL: &str = "only v2 authentication is enabled; log in with the password of its user root (--user root) to change v3 \
     users and roles, or to enable v3 authentication";
 
-/// Returns a token if a login has the password of the v2 user `root`.
+/// Returns a token if only v2 authentication is on, and a login has the password of its user `root`.
 pub(super) async fn log_in(
     context: &Context,
     call: &Call,
     request: &AuthenticateRequest,
 ) -> Result<Option<String>, Status> {
-    let hash = context.withheld.v2_root_hash();
-    let Some(hash) = hash.filter(|_| request.name == ROOT) else {
+    if request.name != "root" || !context.withheld.protects_v2() {
+        return Ok(None);
+    }
+    let Some(stored) = context.withheld.v2_root_key() else {
         return Ok(None);
     };
-    let key = RootKey::of_hash(hash.as_bytes());
     let password = request.password.clone();
-    let verify = move || password::verify(&password, hash.as_bytes());
-    let is_right = context.pool(call).hash_password(verify).await?;
-    Ok(key.filter(|_| is_right).map(|key| key.prove(TOPIC, &[])))
+    let derive = move || {
+        let token = RootKey::of_password(&password, stored.settings())?.v2_token();
+        stored.is_v2_token(&token).then_some(token)
+    };
+    context.pool(call).hash_password(derive).await
 }
 
-/// Fails if a call of the service `Auth` changes something, and needs the token but lacks it.
-pub(super) fn check(context: &Context, call: &Call, method: Method) -> Result<(), Status> {
+/// Fails unless a call may write the v2 keys that its operation names.
+pub(super) async fn check_write(
+    context: &Context,
+    call: &Call,
+    operation: &Operation<'_>,
+) -> Result<(), Status> {
+    context.own_read_index().await?;
+    if has_token(context, call) {
+        return Ok(());
+    }
+    context.withheld.check(operation)
+}
+
+/// Fails unless a call may use its method of the service `Auth`.
+pub(super) async fn check_auth_call(
+    context: &Context,
+    call: &Call,
+    method: Method,
+) -> Result<(), Status> {
     let is_read = matches!(
         method,
         Method::AuthStatus
@@ -43,13 +60,22 @@ pub(super) fn check(context: &Context, call: &Call, method: Method) -> Result<()
             | Method::AuthRoleGet
             | Method::AuthRoleList
     );
-    if is_read || !context.withheld.protects_v2() {
+    if is_read {
         return Ok(());
     }
-    let hash = context.withheld.v2_root_hash();
-    let key = hash.and_then(|hash| RootKey::of_hash(hash.as_bytes()));
-    match (key, &call.metadata.token) {
-        (Some(key), Some(token)) if key.verify(TOPIC, &[], token) => Ok(()),
-        _ => Err(Status::new(Code::PermissionDenied, REFUSAL)),
+    context.own_read_index().await?;
+    if context.withheld.protects_v2() && !has_token(context, call) {
+        return Err(Status::new(Code::PermissionDenied, REFUSAL));
     }
+    Ok(())
+}
+
+fn has_token(context: &Context, call: &Call) -> bool {
+    let is_valid = |token| {
+        context
+            .withheld
+            .v2_root_key()
+            .is_some_and(|key| key.is_v2_token(token))
+    };
+    call.metadata.token.as_deref().is_some_and(is_valid)
 }

@@ -6,14 +6,13 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_auth::{AuthReader, KeyRange, Operation};
+use quorate_auth::{AuthReader, KeyRange, Operation, RootKey};
 use quorate_core::{CurrentStores, Handles};
 use quorate_frontend::{Code, Status};
 use quorate_proto::etcdserverpb::TxnRequest;
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_v2::{Error, Layout, Tree};
 
-use super::v2_root::ROOT;
 use super::{Extras, ShadowLink};
 
 const V2_DATA: &str = "the request includes the keys of the v2 API, which v2 authentication protects; enable v3 authentication to \
@@ -28,15 +27,6 @@ const EVERYTHING: KeyRange<'static> = KeyRange {
     key: &[0],
     range_end: &[0],
 };
-
-/// State of the v2 API's own authentication.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum V2State {
-    Open,
-    Protected,
-    /// It is on in a tree whose import has not finished.
-    Importing,
-}
 
 pub(crate) struct Withheld {
     shadow: Option<Arc<dyn ShadowLink>>,
@@ -80,37 +70,23 @@ impl Withheld {
 
     /// Fails if a range includes withheld keys, whether these exist or not.
     pub(super) fn check_range(&self, range: KeyRange<'_>) -> Result<(), Status> {
-        self.check_shadow()?;
-        if self.includes_v2(range) && self.protects_v2() {
-            return Err(Status::new(Code::PermissionDenied, V2_DATA));
-        }
-        Ok(())
+        self.check_keys(self.includes_v2(range.key, range.range_end))
     }
 
     /// Fails if an operation names withheld keys.
     pub(super) fn check(&self, operation: &Operation<'_>) -> Result<(), Status> {
-        match *operation {
-            Operation::Range(range) => self.check_keys(&range.key, &range.range_end),
-            Operation::Put(put) => self.check_keys(&put.key, &[]),
-            Operation::DeleteRange(delete) => self.check_keys(&delete.key, &delete.range_end),
-            Operation::ReadOnlyTxn(txn) => self.check_txn(txn),
-            Operation::Txn(txn) => match self.check_txn(txn) {
-                // The client of an import writes the keys by transactions.
-                Err(_) if !returns_values(txn) && self.v2_state() == V2State::Importing => Ok(()),
-                checked => checked,
-            },
-            Operation::Watch(watch) => {
-                let range = KeyRange {
-                    key: &watch.key,
-                    range_end: &watch.range_end,
-                };
-                if self.includes_v2(range) {
-                    self.has_watched_v2.set(true);
-                }
-                self.check_range(range)
-            }
-            _ => Ok(()),
+        let Some(names_v2) = self.names_v2_if_keys(operation) else {
+            return Ok(());
+        };
+        if names_v2 && matches!(operation, Operation::Watch(_)) {
+            self.has_watched_v2.set(true);
         }
+        self.check_keys(names_v2)
+    }
+
+    /// Returns true if an operation names keys of the v2 API, whether these are withheld or not.
+    pub(super) fn names_v2(&self, operation: &Operation<'_>) -> bool {
+        self.names_v2_if_keys(operation) == Some(true)
     }
 
     /// Returns true if a watcher of this thread may include keys that are withheld now.
@@ -118,77 +94,68 @@ impl Withheld {
         self.check_shadow().is_err() || (self.has_watched_v2.get() && self.protects_v2())
     }
 
-    fn check_keys(&self, key: &[u8], range_end: &[u8]) -> Result<(), Status> {
-        self.check_range(KeyRange { key, range_end })
-    }
-
-    /// Checks all compares, and the operations of both branches. The decoder limits the depth.
-    fn check_txn(&self, txn: &TxnRequest) -> Result<(), Status> {
-        for compare in &txn.compare {
-            self.check_keys(&compare.key, &compare.range_end)?;
-        }
-        for op in txn.success.iter().chain(&txn.failure) {
-            self.check(&match &op.request {
-                Some(Request::RequestRange(range)) => Operation::Range(range),
-                Some(Request::RequestPut(put)) => Operation::Put(put),
-                Some(Request::RequestDeleteRange(delete)) => Operation::DeleteRange(delete),
-                Some(Request::RequestTxn(txn)) => Operation::Txn(txn),
-                None => continue,
-            })?;
+    fn check_keys(&self, includes_v2: bool) -> Result<(), Status> {
+        self.check_shadow()?;
+        if includes_v2 && self.protects_v2() {
+            return Err(Status::new(Code::PermissionDenied, V2_DATA));
         }
         Ok(())
     }
 
-    fn includes_v2(&self, range: KeyRange<'_>) -> bool {
+    /// Works like [`Self::names_v2`], but returns `None` for an operation that is not about keys.
+    fn names_v2_if_keys(&self, operation: &Operation<'_>) -> Option<bool> {
+        Some(match *operation {
+            Operation::Range(range) => self.includes_v2(&range.key, &range.range_end),
+            Operation::Put(put) => self.includes_v2(&put.key, &[]),
+            Operation::DeleteRange(delete) => self.includes_v2(&delete.key, &delete.range_end),
+            Operation::ReadOnlyTxn(txn) | Operation::Txn(txn) => self.txn_names_v2(txn),
+            Operation::Watch(watch) => self.includes_v2(&watch.key, &watch.range_end),
+            _ => return None,
+        })
+    }
+
+    /// Looks at all compares, and at the operations of both branches. The decoder limits the depth.
+    fn txn_names_v2(&self, txn: &TxnRequest) -> bool {
+        let mut compares = txn.compare.iter();
+        let mut ops = txn.success.iter().chain(&txn.failure);
+        compares.any(|compare| self.includes_v2(&compare.key, &compare.range_end))
+            || ops.any(|op| match &op.request {
+                Some(Request::RequestRange(range)) => self.names_v2(&Operation::Range(range)),
+                Some(Request::RequestPut(put)) => self.names_v2(&Operation::Put(put)),
+                Some(Request::RequestDeleteRange(delete)) => {
+                    self.names_v2(&Operation::DeleteRange(delete))
+                }
+                Some(Request::RequestTxn(txn)) => self.txn_names_v2(txn),
+                None => false,
+            })
+    }
+
+    fn includes_v2(&self, key: &[u8], range_end: &[u8]) -> bool {
         self.v2_ranges.iter().any(|(first, end)| {
-            let reaches_first = match range.range_end {
-                [] => range.key >= &first[..],
+            let reaches_first = match range_end {
+                [] => key >= &first[..],
                 [0] => true,
                 range_end => range_end > &first[..],
             };
-            reaches_first && range.key < &end[..]
+            reaches_first && key < &end[..]
         })
     }
 
     /// Returns true if only v2 authentication is on, or the store cannot tell.
+    ///
+    /// Reads a value only if v2 authentication was ever on, and the cache then keeps it.
     pub(super) fn protects_v2(&self) -> bool {
-        !self.auth.is_enabled() && self.v2_state() != V2State::Open
+        !self.auth.is_enabled() && self.read_v2(|tree| tree.is_auth_enabled()).unwrap_or(true)
     }
 
-    /// Returns the password hash of the v2 user `root`, if only v2 authentication is on.
-    pub(super) fn v2_root_hash(&self) -> Option<String> {
-        if !self.protects_v2() {
-            return None;
-        }
+    /// Returns the key of the v2 user `root`, if that exists.
+    pub(super) fn v2_root_key(&self) -> Option<RootKey> {
+        let root = self.read_v2(|tree| tree.user("root")).ok()??;
+        RootKey::of_hash(root.password.as_bytes())
+    }
+
+    fn read_v2<T>(&self, read: impl Fn(&Tree<'_>) -> Result<T, Error>) -> Result<T, Error> {
         let reader = self.stores.reader();
-        let read = || Tree::read(&self.layout, &reader, |tree| tree.user(ROOT));
-        let root = quorate_backend::permit_file_read(read).ok()??;
-        Some(root.password)
+        quorate_backend::permit_file_read(|| Tree::read_accounts(&self.layout, &reader, read))
     }
-
-    /// Reads a value only if v2 authentication was ever on or a tree was imported, and the cache then keeps it.
-    fn v2_state(&self) -> V2State {
-        let reader = self.stores.reader();
-        let read = || match Tree::read(&self.layout, &reader, Tree::is_auth_enabled) {
-            Ok(false) => V2State::Open,
-            Ok(true) | Err(Error::Store(_)) => V2State::Protected,
-            Err(_) => match Tree::is_auth_enabled_during_import(&self.layout, &reader) {
-                Ok(false) => V2State::Open,
-                Ok(true) | Err(_) => V2State::Importing,
-            },
-        };
-        quorate_backend::permit_file_read(read)
-    }
-}
-
-/// Returns true if the response to a transaction may have values.
-fn returns_values(txn: &TxnRequest) -> bool {
-    let mut ops = txn.success.iter().chain(&txn.failure);
-    ops.any(|op| match &op.request {
-        Some(Request::RequestRange(_)) => true,
-        Some(Request::RequestPut(put)) => put.prev_kv,
-        Some(Request::RequestDeleteRange(delete)) => delete.prev_kv,
-        Some(Request::RequestTxn(txn)) => returns_values(txn),
-        None => false,
-    })
 }

@@ -89,3 +89,38 @@ fn share_a_queue_and_a_counter(call: &(impl Fn(usize, &str) -> Response + Sync))
     let queue = queue["node"]["nodes"].as_array().unwrap();
     assert!(queue.len() == 30 && queue.is_sorted_by_key(|node| node["createdIndex"].as_u64()));
 }
+
+#[test]
+fn lagging_member_lets_no_v3_client_delete_a_protected_key() {
+    let _machine_share = crate::machine::share_machine();
+    let mut cluster = start_cluster(&["--enable-v2", "--bcrypt-cost=4"]);
+    let leader = cluster.wait_leader().unwrap();
+    let follower = (leader + 1) % 3;
+    let [at_leader, at_follower] = [leader, follower].map(|place| cluster.member(place).endpoint());
+    let mut connection = Connection::open(&at_follower).unwrap();
+    connection.call(&Request::new("GET /version")).unwrap();
+    cluster.pause(follower, true).unwrap();
+    for (line, body) in [
+        (
+            "PUT /v2/auth/users/root",
+            r#"{"user":"root","password":"r"}"#,
+        ),
+        ("PUT /v2/auth/enable", ""),
+        ("PUT /v2/keys/a?value=secret", ""),
+    ] {
+        let request = Request::new(line).user("root:r").body(body);
+        assert!(request.send(&at_leader).unwrap().status < 300, "{line}");
+    }
+    let all = r#"{"key":"AA==","range_end":"AA==","prev_kv":true}"#;
+    let deletion =
+        thread::spawn(move || connection.call(&Request::new("POST /v3/kv/deleterange").body(all)));
+    // If the request comes only after the pause, it is refused all the same.
+    thread::sleep(std::time::Duration::from_millis(100));
+    cluster.pause(follower, false).unwrap();
+    let response = deletion.join().unwrap().unwrap();
+    assert!(response.status >= 400, "{response:?}");
+    let read = Request::new("GET /v2/keys/a?quorum=true").user("root:r");
+    wait_until("the key is read", || {
+        read.send(&at_leader).unwrap().status == 200
+    });
+}

@@ -151,12 +151,23 @@ fn damaged_data_directory_is_rejected() {
 }
 
 #[test]
-fn transaction_reads_no_protected_key_of_an_unfinished_import() {
+fn only_its_own_client_continues_an_unfinished_import() {
     let member = Member::start(&[]);
-    member.ctl("put /v2store/import running").unwrap();
-    member.ctl("put /v2store/002/k//2/enabled true").unwrap();
+    let source = golden("data-dir").display().to_string();
+    member.ctl(&format!("v2 import {source}")).unwrap();
+    member
+        .ctl("--user=root:secret put /v2store/import running!")
+        .unwrap();
     // The keys are `x` and `/v2store/a`.
-    let txn = r#"{"success":[{"request_put":{"key":"eA=="}},{"request_range":{"key":"L3Yyc3RvcmUvYQ=="}}]}"#;
-    let response = member.send(&Request::new("POST /v3/kv/txn").body(txn));
-    assert_has(&response.body, &["enable v3 authentication"]);
+    for txn in [
+        r#"{"success":[{"request_put":{"key":"eA=="}},{"request_range":{"key":"L3Yyc3RvcmUvYQ=="}}]}"#,
+        r#"{"compare":[{"key":"L3Yyc3RvcmUvYQ=="}],"success":[{"request_put":{"key":"eA=="}}]}"#,
+        r#"{"success":[{"request_delete_range":{"key":"L3Yyc3RvcmUvYQ=="}}]}"#,
+    ] {
+        let response = member.send(&Request::new("POST /v3/kv/txn").body(txn));
+        assert_has(&response.body, &["enable v3 authentication"]);
+    }
+    member.ctl(&format!("v2 import {source}")).unwrap();
+    let repeated = member.ctl(&format!("v2 import {source}")).unwrap_err();
+    assert_has(&repeated, &["requires an empty v2 store"]);
 }

@@ -9,17 +9,21 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use quorate_client::RetryPolicy;
+use quorate_client::{Client, Credentials, RetryPolicy};
+use quorate_core::quorate_auth::RootKey;
 use quorate_disk::RealDisk;
 use quorate_etcd_data::{Directories, read_v2_store};
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse, TxnRequest, TxnResponse};
 use quorate_v2::{Dump, Import, Layout};
 
 use super::Invocation;
-use super::invocation::Connected;
+use super::invocation::{Connected, to_failure as to_call_failure};
 use crate::failure::{Failure, Outcome};
 use crate::input::read_text;
 use crate::terminal::print;
+
+/// A part of the error for a request that only the v2 user `root` may make.
+const PROTECTED: &str = "which v2 authentication protects";
 
 /// Number of keys that an export reads at once.
 const PAGE_KEYS: i64 = 500;
@@ -51,17 +55,19 @@ pub(super) async fn import(invocation: Invocation) -> Outcome {
     let dump = dump.map_err(Failure::error)?;
     let layout = Layout::new(&invocation.flags.string("prefix"));
     let import = Import::new(&layout, &dump, now_ns().unsigned_abs()).map_err(to_failure)?;
+    let root_token = root_token(&dump)?;
     let ctx = invocation.connect().await?;
+    let mut target = Target { ctx, root_token };
     // The transaction `begin` succeeds only on an empty v2 store. If it fails, `restart` takes over from an unfinished
     // import.
-    if !commit(&ctx, import.begin).await? && !commit(&ctx, import.restart).await? {
+    if !target.commit(&import.begin).await? && !target.commit(&import.restart).await? {
         return Err(Failure::error(
             "the cluster already has v2 keys, users or roles; an import requires an empty v2 store",
         ));
     }
     // Each step is a transaction that succeeds only while no other import has taken over.
     for step in import.steps {
-        let is_current = commit(&ctx, step).await.map_err(|failure| {
+        let is_current = target.commit(&step).await.map_err(|failure| {
             let cause = failure.message.unwrap_or_default();
             Failure::error(format!(
                 "{cause}; the v2 API serves no keys until you rerun the import"
@@ -84,12 +90,48 @@ pub(super) async fn import(invocation: Invocation) -> Outcome {
     Ok(())
 }
 
-/// Sends a transaction. Returns true if its comparisons succeeded.
-async fn commit(ctx: &Connected, txn: TxnRequest) -> Outcome<bool> {
-    let response: TxnResponse = ctx
-        .call("KV/Txn", txn, ctx.deadline(), RetryPolicy::NonRepeatable)
-        .await?;
-    Ok(response.succeeded)
+/// Returns the token of the user `root` if a tree has authentication on.
+fn root_token(dump: &Dump) -> Outcome<Option<String>> {
+    if !dump.is_auth_enabled {
+        return Ok(None);
+    }
+    let root = dump.users.iter().find(|user| user.name == "root");
+    let key = root.and_then(|root| RootKey::of_hash(root.password.as_bytes()));
+    let key = key.ok_or_else(|| {
+        Failure::error("the tree has authentication enabled, but no user root with a password hash")
+    })?;
+    Ok(Some(key.v2_token()))
+}
+
+/// The cluster of an import.
+struct Target {
+    ctx: Connected,
+    /// Replaces the user's credentials once v2 authentication protects the keys. With v3 authentication, it would be invalid.
+    root_token: Option<String>,
+}
+
+impl Target {
+    /// Sends a transaction. Returns true if its comparisons succeeded.
+    async fn commit(&mut self, txn: &TxnRequest) -> Outcome<bool> {
+        loop {
+            let ctx = &mut self.ctx;
+            let call = ctx
+                .client
+                .call("KV/Txn", txn, ctx.deadline(), RetryPolicy::NonRepeatable);
+            let error = match call.await {
+                Ok(TxnResponse { succeeded, .. }) => return Ok(succeeded),
+                Err(error) => error,
+            };
+            let is_protected = error.to_string().contains(PROTECTED);
+            let Some(token) = self.root_token.take_if(|_| is_protected) else {
+                return Err(to_call_failure(error));
+            };
+            ctx.settings.credentials = Some(Credentials::Token(token));
+            ctx.client = Client::new(ctx.settings.clone())
+                .await
+                .map_err(to_call_failure)?;
+        }
+    }
 }
 
 /// Runs `v2 export`: prints the cluster's v2 nodes, users and roles at one revision as JSON.

@@ -12,6 +12,7 @@
 //! No value causes a panic. The depth is limited, and the output is at most a constant multiple of the uncompressed input.
 
 mod compressed;
+mod encoding;
 mod identity;
 mod keys;
 mod metadata;
@@ -26,6 +27,7 @@ mod time;
 mod wire;
 mod yaml;
 
+pub use encoding::Encoding;
 pub use identity::{Identity, is_encrypted, is_terminating};
 pub use keys::{Container, ObjectKey, Registry};
 pub use needs::Need;

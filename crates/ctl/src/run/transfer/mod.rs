@@ -13,6 +13,7 @@ use quorate_client::{CallError, Client, RetryPolicy};
 use quorate_insight::query::prefix_request;
 use quorate_insight::service::Binary;
 use quorate_insight::text::escape;
+use quorate_kubernetes::Encoding;
 use quorate_proto::etcdserverpb as pb;
 
 use self::file::{Line, Reader};
@@ -167,7 +168,9 @@ pub(super) async fn import(invocation: Invocation) -> Outcome {
         done += 1;
         // The transaction has the key in a comparison, a put and a read.
         let size = 3 * key.len() + value.len();
-        if batch.len() == BATCH_KEYS_MAX || bytes + size > BATCH_BYTES {
+        // Clients of Kubernetes miss objects that share a revision.
+        let is_object = Encoding::of(&value).is_some();
+        if batch.len() == BATCH_KEYS_MAX || bytes + size > BATCH_BYTES || is_object {
             counts.write(&ctx, &std::mem::take(&mut batch)).await?;
             bytes = 0;
         }

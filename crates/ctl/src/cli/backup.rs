@@ -28,8 +28,10 @@ macro_rules! with_archive {
 /// The flags that lead to the archive.
 pub(crate) const ARCHIVE_FLAGS: &[Flag] = with_archive!([SKIP_DIGEST_CHECK, TIMELINE]);
 
-const CRD: Flag = Flag::text(
+const CRD: Flag = Flag::new(
     "crd",
+    Kind::List,
+    "",
     "select a Kubernetes CustomResourceDefinition, such as widgets.example.com, with its objects",
 );
 const ETCD_PREFIX: Flag = Flag::new(
@@ -38,8 +40,10 @@ const ETCD_PREFIX: Flag = Flag::new(
     "/registry",
     "the --etcd-prefix of the Kubernetes API server",
 );
-const NAMESPACE: Flag = Flag::text(
+const NAMESPACE: Flag = Flag::new(
     "namespace",
+    Kind::List,
+    "",
     "select a Kubernetes namespace with its objects",
 )
 .short(b'n');

@@ -14,10 +14,12 @@ pub(super) fn registry(flags: &Flags) -> Registry {
 
 /// Returns the selection of `--namespace` or `--crd`, if one is given. It must be the only selection.
 pub(super) fn container(flags: &Flags, has_other: bool) -> Outcome<Option<Selection>> {
+    // Several names are refused below, because no name has a comma.
+    let names = |flag| flags.list(flag).join(",");
     let container = match (flags.is_given("namespace"), flags.is_given("crd")) {
         (false, false) => return Ok(None),
-        (true, false) if !has_other => Container::Namespace(flags.string("namespace")),
-        (false, true) if !has_other => Container::Definition(flags.string("crd")),
+        (true, false) if !has_other => Container::Namespace(names("namespace")),
+        (false, true) if !has_other => Container::Definition(names("crd")),
         _ => {
             return Err(Failure::bad_args(
                 "specify only one of a key, --namespace and --crd",

@@ -57,6 +57,7 @@ const LAYERS: &[Layer] = &[
         tokio: Tokio::Never },
     Layer { name: "quorate-shadow", uses: &["quorate-random", "quorate-proto", "quorate-disk", "quorate-snap", "quorate-backend", "quorate-mvcc", "quorate-auth", "quorate-core"], tokio: Tokio::Never },
     Layer { name: "quorate-insight", uses: &["quorate-random", "quorate-go-std", "quorate-proto", "quorate-kubernetes", "quorate-core"], tokio: Tokio::Never },
+    Layer { name: "quorate-undo", uses: &["quorate-random", "quorate-proto", "quorate-kubernetes", "quorate-insight"], tokio: Tokio::Never },
     Layer { name: "quorate-limits", uses: &["quorate-go-std", "quorate-proto", "quorate-disk", "quorate-backend", "quorate-mvcc", "quorate-core", "quorate-insight"], tokio: Tokio::Never },
     Layer { name: "quorate-console", uses: &["quorate-go-std", "quorate-proto", "quorate-kubernetes", "quorate-insight"], tokio: Tokio::Never },
     Layer { name: "quorate-background", uses: &["quorate-core"], tokio: Tokio::Never },
@@ -79,7 +80,7 @@ const LAYERS: &[Layer] = &[
         tokio: Tokio::Must },
     // Backups are files of the lower crates. Restoring one creates a data directory by the same rules as a member does.
     Layer { name: "quorate-ctl",
-        uses: &["quorate-go-std", "quorate-proto", "quorate-dns", "quorate-tls", "quorate-client", "quorate-config", "quorate-discovery", "quorate-disk", "quorate-snap", "quorate-backend", "quorate-core", "quorate-etcd-data", "quorate-v2", "quorate-archive", "quorate-bucket", "quorate-kubernetes", "quorate-insight", "quorate-console"],
+        uses: &["quorate-go-std", "quorate-proto", "quorate-dns", "quorate-tls", "quorate-client", "quorate-config", "quorate-discovery", "quorate-disk", "quorate-snap", "quorate-backend", "quorate-core", "quorate-etcd-data", "quorate-v2", "quorate-archive", "quorate-bucket", "quorate-kubernetes", "quorate-insight", "quorate-undo", "quorate-console"],
         tokio: Tokio::May },
     Layer { name: "quorate-log", uses: &["quorate-go-std", "quorate-disk"], tokio: Tokio::Never },
     Layer { name: "quorate-config", uses: &["quorate-go-std", "quorate-proto", "quorate-disk", "quorate-log", "quorate-tls"], tokio: Tokio::May },
@@ -129,7 +130,7 @@ const RESTRICTED_LIBRARIES: &[(&str, &[&str])] = &[
     ("object_store", &["quorate-bucket"]),
     ("memmap2", &["quorate-disk"]),
     ("tonic", &["quorate-client", "quorate-discovery", "quorate-ctl"]),
-    ("prost", &["quorate-proto", "quorate-proxy", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-etcd-data", "quorate-transport", "quorate-frontend", "quorate-rpc", "quorate-client", "quorate-discovery", "quorate-trace", "quorate-profile", "quorate-ctl", "quorate-node", "quorate-insight", "quorate-console", "quorate-shadow"]),
+    ("prost", &["quorate-proto", "quorate-proxy", "quorate-lease", "quorate-mvcc", "quorate-auth", "quorate-core", "quorate-etcd-data", "quorate-transport", "quorate-frontend", "quorate-rpc", "quorate-client", "quorate-discovery", "quorate-trace", "quorate-profile", "quorate-ctl", "quorate-node", "quorate-insight", "quorate-console", "quorate-shadow", "quorate-undo"]),
 ];
 
 /// A package and the dependencies in its manifest.

@@ -397,6 +397,12 @@ impl Deletion {
         self.container.is_some() || (self.unowned_keys > 0 && self.old_keys >= least)
     }
 
+    /// Returns true if it has deleted an older key that is not an object with an owner.
+    #[must_use]
+    pub fn has_unowned_keys(&self) -> bool {
+        self.unowned_keys > 0
+    }
+
     /// Returns a value that is higher if a person is more likely to look for it. Controllers delete owned objects all the time.
     #[must_use]
     pub fn weight(&self) -> (bool, u64, i64) {

@@ -4,7 +4,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use crate::compressed;
-use crate::object::{ENCRYPTED_MAGIC, PROTOBUF_MAGIC, bytes_field};
+use crate::object::{PROTOBUF_MAGIC, bytes_field};
 use crate::wire::{Fields, Value};
 
 /// The part of an object's metadata that controllers go by.
@@ -14,6 +14,10 @@ pub struct Identity {
     pub uid: String,
     /// UIDs of its owners. The garbage collector deletes it if none of them exists.
     pub owners: Vec<String>,
+    /// True if one of its owners is the controller that has created it.
+    pub has_controller: bool,
+    /// True if a controller must clean up before it is deleted.
+    pub has_finalizers: bool,
     /// True if its deletion has begun.
     pub is_terminating: bool,
 }
@@ -28,12 +32,14 @@ struct JsonObject {
 struct JsonMetadata {
     uid: String,
     owner_references: Option<Vec<JsonOwner>>,
+    finalizers: Option<Vec<IgnoredAny>>,
     deletion_timestamp: Option<IgnoredAny>,
 }
 
 #[derive(Deserialize)]
 struct JsonOwner {
     uid: String,
+    controller: Option<bool>,
 }
 
 impl Identity {
@@ -58,7 +64,13 @@ impl Identity {
             match (field.number, field.value) {
                 (5, Value::Bytes(uid)) => identity.uid = text(uid)?,
                 (9, _) => identity.is_terminating = true,
-                (13, Value::Bytes(owner)) => identity.owners.push(text(bytes_field(owner, 4)?)?),
+                (13, Value::Bytes(owner)) => {
+                    identity.owners.push(text(bytes_field(owner, 4)?)?);
+                    let mut fields = Fields::new(owner).map_while(Result::ok);
+                    identity.has_controller |= fields
+                        .any(|field| matches!((field.number, field.value), (6, Value::Varint(1))));
+                }
+                (14, _) => identity.has_finalizers = true,
                 _ => {}
             }
         }
@@ -67,18 +79,15 @@ impl Identity {
 
     fn from_json(value: &[u8]) -> Option<Self> {
         let JsonObject { metadata } = serde_json::from_slice(value).ok()?;
-        let owners = metadata.owner_references.into_iter().flatten();
+        let owners = metadata.owner_references.unwrap_or_default();
         Some(Self {
             uid: metadata.uid,
-            owners: owners.map(|owner| owner.uid).collect(),
+            has_controller: owners.iter().any(|owner| owner.controller == Some(true)),
+            owners: owners.into_iter().map(|owner| owner.uid).collect(),
+            has_finalizers: metadata.finalizers.is_some_and(|all| !all.is_empty()),
             is_terminating: metadata.deletion_timestamp.is_some(),
         })
     }
-}
-
-/// Returns true if Kubernetes has encrypted a stored value.
-pub fn is_encrypted(value: &[u8]) -> bool {
-    value.starts_with(ENCRYPTED_MAGIC)
 }
 
 /// Returns true if a stored value is an object whose deletion has begun.

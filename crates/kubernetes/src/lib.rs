@@ -1,4 +1,4 @@
-//! Shows the objects that Kubernetes stores in etcd as YAML, and knows how deleted ones can come back.
+//! Shows the objects that Kubernetes stores in etcd as YAML, and knows what deleted ones need to come back.
 //!
 //! **This crate is not offered**, and may change with any release.
 //!
@@ -12,6 +12,7 @@
 //! No value causes a panic. The depth is limited, and the output is at most a constant multiple of the uncompressed input.
 
 mod compressed;
+mod content;
 mod encoding;
 mod identity;
 mod keys;
@@ -19,7 +20,6 @@ mod metadata;
 mod needs;
 mod node;
 mod object;
-mod order;
 mod protobuf;
 mod schema;
 mod secret;
@@ -27,9 +27,9 @@ mod time;
 mod wire;
 mod yaml;
 
+pub use content::Content;
 pub use encoding::Encoding;
-pub use identity::{Identity, is_encrypted, is_terminating};
+pub use identity::{Identity, is_terminating};
 pub use keys::{Container, ObjectKey, Registry};
-pub use needs::Need;
+pub use needs::{Effect, Need, claim_of_volume, versions_of_definition};
 pub use object::{Decoded, Secrets, View, decode, decode_as, decode_at, decode_within};
-pub use order::{Step, Written, order};

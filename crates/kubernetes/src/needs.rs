@@ -1,31 +1,45 @@
-//! The needs of an old object besides its own key.
-
-use std::cell::Cell;
+//! The needs of an old object besides its own key, and the effects of its return.
 
 use serde_json::Value;
 
+use crate::content::fields;
 use crate::keys::SERVICES;
-use crate::node::{Node, NodesLeft};
-use crate::object::bytes_field;
-use crate::protobuf::{Decoder, UnknownFields};
-use crate::{Container, Registry, compressed, schema};
+use crate::{Container, Registry};
 
-/// Something that may be gone when an object comes back.
+/// Something that may be gone or taken when an object comes back.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Need {
     /// Its namespace or its definition.
     Container(Container),
-    /// The volume of a claim, with its key.
+    /// The version in which a custom object is stored. Its definition must still have it.
+    Version {
+        /// Name of the version.
+        name: String,
+        /// Key of the definition.
+        definition: String,
+    },
+    /// The volume of a claim.
     Volume {
         /// Name of the volume.
         name: String,
         /// Its key.
         key: String,
     },
-    /// An address or a port of a Service, which no other Service may have.
+    /// An address, a port or a range of addresses, which no other object of its resource may have.
     Address(String),
-    /// The load balancer of a Service, which is deleted with it.
+}
+
+/// Something that happens outside the store when an old version of an object is written.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// A Service that is created gets a new load balancer.
     LoadBalancer,
+    /// The API server does not know that a Service that is created has this node port, until its next repair.
+    NodePort(u64),
+    /// A Job that has not finished starts its pods again.
+    JobRuns,
+    /// A CronJob starts a Job if a schedule lies between its last recorded run and now.
+    CronJobRuns,
 }
 
 impl Registry {
@@ -36,57 +50,97 @@ impl Registry {
         };
         let containers = object.namespace().into_iter().chain(object.definition());
         let mut needs = Vec::from_iter(containers.map(Need::Container));
+        if let Some(definition) = object.definition() {
+            needs.extend(self.version_of(&definition, &fields(value)));
+        }
         match object.resource {
-            "persistentvolumeclaims" => needs.extend(self.volume_of(value)),
-            SERVICES => needs.extend(needs_of_service(value)),
+            "persistentvolumeclaims" => needs.extend(self.volume_of(&fields(value)["spec"])),
+            SERVICES => needs.extend(addresses_of_service(&fields(value)["spec"])),
+            "minions" => needs.extend(ranges_of_node(&fields(value)["spec"])),
             _ => {}
         }
         needs
     }
 
-    /// Returns the prefix of the keys whose objects have a [`Need::Address`].
-    pub fn services_prefix(&self) -> String {
-        self.prefix_of(SERVICES)
+    /// Returns the effects of writing the object with this key and stored value. `is_created` is true if the key is missing now.
+    pub fn effects(&self, key: &[u8], value: &[u8], is_created: bool) -> Vec<Effect> {
+        match self.parse(key).map(|object| object.resource) {
+            Some(SERVICES) if is_created => {
+                let spec = &fields(value)["spec"];
+                let balancer = (spec["type"] == "LoadBalancer").then_some(Effect::LoadBalancer);
+                node_ports(spec)
+                    .map(Effect::NodePort)
+                    .chain(balancer)
+                    .collect()
+            }
+            Some("jobs") if is_due(&fields(value)) => vec![Effect::JobRuns],
+            Some("cronjobs") if is_due(&fields(value)) => vec![Effect::CronJobRuns],
+            _ => Vec::new(),
+        }
     }
 
-    fn volume_of(&self, claim: &[u8]) -> Option<Need> {
-        let spec = spec_of("PersistentVolumeClaim", claim)?;
+    fn version_of(&self, definition: &Container, object: &Value) -> Option<Need> {
+        let (_, name) = object["apiVersion"].as_str()?.split_once('/')?;
+        Some(Need::Version {
+            name: name.to_owned(),
+            definition: self.key_of(definition),
+        })
+    }
+
+    fn volume_of(&self, spec: &Value) -> Option<Need> {
         let name = spec["volumeName"].as_str()?.to_owned();
         let key = self.prefix_of("persistentvolumes") + &name;
         Some(Need::Volume { name, key })
     }
 }
 
-fn needs_of_service(service: &[u8]) -> Vec<Need> {
-    let spec = spec_of("Service", service).unwrap_or_default();
-    let items = |field: &str| spec[field].as_array().into_iter().flatten();
+/// Returns the UID of the claim to which a stored volume is bound or for which it is reserved. It is empty in a reservation by name.
+pub fn claim_of_volume(value: &[u8]) -> Option<String> {
+    let volume = fields(value);
+    let claim = volume["spec"].get("claimRef")?;
+    Some(claim["uid"].as_str().unwrap_or_default().to_owned())
+}
+
+/// Returns the names of the versions of a stored definition.
+pub fn versions_of_definition(value: &[u8]) -> Vec<String> {
+    let definition = fields(value);
+    let names =
+        items(&definition["spec"]["versions"]).filter_map(|version| version["name"].as_str());
+    names.map(str::to_owned).collect()
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+fn addresses_of_service(spec: &Value) -> Vec<Need> {
     let mut addresses = Vec::new();
-    for address in items("clusterIPs").chain([&spec["clusterIP"]]) {
+    for address in items(&spec["clusterIPs"]).chain([&spec["clusterIP"]]) {
         let address = address.as_str().filter(|address| *address != "None");
         addresses.extend(address.map(|address| format!("address {address}")));
     }
-    let ports = items("ports").filter_map(|port| port["nodePort"].as_u64());
-    addresses.extend(ports.map(|port| format!("node port {port}")));
+    addresses.extend(node_ports(spec).map(|port| format!("node port {port}")));
     addresses.sort();
     addresses.dedup();
-    let mut needs = Vec::from_iter(addresses.into_iter().map(Need::Address));
-    if spec["type"] == "LoadBalancer" {
-        needs.push(Need::LoadBalancer);
-    }
-    needs
+    addresses.into_iter().map(Need::Address).collect()
 }
 
-/// Returns the `spec` of an object of the core group.
-fn spec_of(kind: &str, value: &[u8]) -> Option<Value> {
-    let plain = compressed::plain(value)?;
-    let left = NodesLeft(&Cell::new(usize::MAX));
-    let object = match plain.strip_prefix(b"k8s\0") {
-        Some(envelope) => {
-            let decoder = Decoder::new(UnknownFields::Opaque, left);
-            decoder.object(schema::message("v1", kind), bytes_field(envelope, 2)?)
-        }
-        None => Node::from_json(&plain, left)?,
+fn node_ports(spec: &Value) -> impl Iterator<Item = u64> {
+    let ports = items(&spec["ports"]).map(|port| &port["nodePort"]);
+    let ports = ports.chain([&spec["healthCheckNodePort"]]);
+    ports.filter_map(Value::as_u64).filter(|port| *port != 0)
+}
+
+fn ranges_of_node(spec: &Value) -> impl Iterator<Item = Need> {
+    let ranges = items(&spec["podCIDRs"]).filter_map(Value::as_str);
+    ranges.map(|range| Need::Address(format!("pod range {range}")))
+}
+
+/// Returns true for a Job or a CronJob that is neither suspended nor finished.
+fn is_due(object: &Value) -> bool {
+    let is_end = |condition: &Value| {
+        (condition["type"] == "Complete" || condition["type"] == "Failed")
+            && condition["status"] == "True"
     };
-    let mut object = serde_json::to_value(object).ok()?;
-    object.get_mut("spec").map(Value::take)
+    object["spec"]["suspend"] != true && !items(&object["status"]["conditions"]).any(is_end)
 }

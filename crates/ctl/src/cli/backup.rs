@@ -28,6 +28,10 @@ macro_rules! with_archive {
 /// The flags that lead to the archive.
 pub(crate) const ARCHIVE_FLAGS: &[Flag] = with_archive!([SKIP_DIGEST_CHECK, TIMELINE]);
 
+const ALLOW_UNREADABLE: Flag = Flag::boolean(
+    "allow-unreadable",
+    "also write Kubernetes objects whose encryption key or encoding no current object uses",
+);
 const CRD: Flag = Flag::new(
     "crd",
     Kind::List,
@@ -60,6 +64,10 @@ const SINCE: Flag = Flag::new(
     "omit changes before this time, such as 90m, 7d or '2026-12-26 14:05'",
 );
 const UNTIL: Flag = Flag::text("until", "omit changes after this time");
+const WITH_LEASES: Flag = Flag::boolean(
+    "with-leases",
+    "also create and delete keys with leases, such as locks",
+);
 const TIMELINE: Flag = Flag::text("timeline", "timeline ID, as shown by `backup list`");
 const TO_REVISION: Flag = Flag::int("to-revision", "target revision");
 const TO_TIME: Flag = Flag::text(
@@ -146,6 +154,7 @@ pub(super) const ROLLBACK: Command = top_level_command(
     "Rolls back keys to a revision, a point in time or a snapshot",
     with_archive!(
         [
+            ALLOW_UNREADABLE,
             CRD,
             DRY_RUN,
             ETCD_PREFIX,
@@ -158,7 +167,8 @@ pub(super) const ROLLBACK: Command = top_level_command(
             TIMELINE,
             TO_REVISION,
             TO_TIME,
-            UNTIL_REVISION
+            UNTIL_REVISION,
+            WITH_LEASES
         ],
         YES
     ),

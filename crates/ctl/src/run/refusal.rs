@@ -5,7 +5,6 @@ use quorate_client::CallError;
 /// Reason why a key is left as it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Refusal {
-    ChangedMeanwhile,
     LeaseEnded,
     TooLargeForClient,
     TooLargeForCluster,
@@ -38,7 +37,6 @@ impl Refusal {
     /// Returns the cause and the remedy, for a key that a request of this size writes with this lease.
     pub(super) fn explain(self, request_bytes: usize, lease: i64) -> String {
         match self {
-            Self::ChangedMeanwhile => "another client changed it".to_owned(),
             Self::LeaseEnded => "its lease no longer exists".to_owned(),
             Self::TooLargeForClient => format!(
                 "it is too large for this client; add --max-request-bytes {request_bytes} or more"

@@ -79,7 +79,7 @@ fn a_deletion_is_undone_by_time_from_history_and_from_the_archive() {
     assert_has(&listed, &["is revision 5;", "the cluster's history"]);
     assert_has(
         &listed,
-        &["create /a\nreplace /b\ncreate /c\nskip   /d\ndelete /e\n"],
+        &["create /a\nchange /b\ncreate /c\nskip   /d\ndelete /e\n"],
     );
     assert!(ctl(&by_time()).unwrap_err().contains("nothing was changed"));
 
@@ -230,11 +230,11 @@ fn json_is_all_that_standard_output_gets_also_from_the_archive_of_backup_url() {
     let expected = json!({
         "revision": 2,
         "source": "archive",
-        "counts": {"created": 1, "changed": 0, "deleted": 1, "skipped": 0, "superseded": 0},
+        "counts": {"created": 1, "changed": 0, "deleted": 1, "skipped": 0, "superseded": 0, "derived": 0, "refused": 0},
         "changes": [{"action": "create", "key": "/a"}, {"action": "delete", "key": "/b"}],
         "left": [],
         "written": 2,
-        "undo": format!("quoratectl rollback '/' --to-revision 4 --endpoints '{}'", member.endpoint()),
+        "undo": format!("quoratectl rollback '/' --to-revision 4 --endpoints '{}' --until-revision 5", member.endpoint()),
         "error": null,
     });
     assert_eq!((code, report), (0, expected));

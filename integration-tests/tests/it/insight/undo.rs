@@ -151,10 +151,14 @@ fn deletion_of_half_of_all_keys_is_logged_and_a_key_that_was_written_since_stays
         "",
         &json!({"key": base64("a"), "value": base64("new")}),
     );
-    let output = paste(&endpoint, &undo);
+    // The exit code says that a part of the mistake stays.
+    let output = paste(&endpoint, &format!("! {undo}"));
     assert_has(
         &output,
-        &["2 to create, 0 to change, 0 to delete", "1 skipped"],
+        &[
+            "2 to create, 0 to change, 0 to delete",
+            "left   a: it was changed later",
+        ],
     );
 }
 

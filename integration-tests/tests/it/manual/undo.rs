@@ -9,9 +9,19 @@ const ALL_KEYS: &str = "quoratectl get --prefix '' | paste -sd ' '";
 
 /// Runs the last command that an output has, and returns its output.
 pub(super) fn paste_last_command(site: &mut Site, output: &str) -> String {
+    set_last_command(site, output);
+    site.sh(r#"eval "quoratectl $COMMAND --yes""#)
+}
+
+/// Works like [`paste_last_command`] for a command that must fail.
+fn paste_failing_command(site: &mut Site, output: &str) -> String {
+    set_last_command(site, output);
+    site.sh(r#"! eval "quoratectl $COMMAND --yes""#)
+}
+
+fn set_last_command(site: &mut Site, output: &str) {
     let (_, command) = output.rsplit_once("quoratectl ").unwrap();
     site.set("COMMAND", command.lines().next().unwrap());
-    site.sh(r#"eval "quoratectl $COMMAND --yes""#)
 }
 
 /// Waits until the archive has all writes, and compacts them.
@@ -58,7 +68,8 @@ fn deletions_in_many_revisions_are_found_in_the_archive_and_undone() {
     let unreadable = site.sh("quoratectl history /a/4 --url file:///missing/archive 2>&1");
     assert_has(&unreadable, &["the archive cannot be read", "between"]);
 
-    paste_last_command(&mut site, &output);
+    let undone = paste_failing_command(&mut site, &output);
+    assert_has(&undone, &["left   /a/3: it was changed later"]);
     assert_eq!(
         site.sh(ALL_KEYS),
         "/a/1 old /a/2 old /a/3 later /a/4 between marker 1\n"
@@ -88,14 +99,77 @@ fn key_and_pattern_select_nothing_else() {
 }
 
 #[test]
-fn watchers_see_a_recreated_key_go_and_come() {
+fn recreated_key_gets_its_old_value_without_a_deletion() {
     let _turn = share_machine();
     let site = Site::start(1);
     site.sh("quoratectl del $KEY; quoratectl put $KEY another");
     let output = site.sh("quoratectl undo $KEY --to-revision 2 --yes");
-    assert_has(&output, &["replace /app/config", "Keys rolled back: 1"]);
-    let watch = "timeout 1 quoratectl watch $KEY --rev 5 | paste -sd ' '";
-    site.wait_for("DELETE /app/config  PUT /app/config first", &watch.into());
+    assert_has(&output, &["change /app/config", "Keys rolled back: 1"]);
+    let fields = site.sh("quoratectl get $KEY -w fields");
+    assert_has(&fields, &["first", r#""CreateRevision" : 4"#]);
+}
+
+#[test]
+fn lock_stays_unless_leases_are_asked_for_and_the_reversal_spares_later_keys() {
+    let _turn = share_machine();
+    let mut site = Site::start(1);
+    site.sh("quoratectl put $KEY bad
+        quoratectl put /app/lock 1 --lease $(quoratectl lease grant 600 | cut -d ' ' -f 2)");
+    let output = site.sh("quoratectl undo /app/ --to-revision 2 --yes");
+    assert_has(&output, &["skip   /app/lock", "Keys rolled back: 1"]);
+    site.sh("quoratectl put /app/later 1");
+    paste_last_command(&mut site, &output);
+    assert_eq!(
+        site.sh(ALL_KEYS),
+        "/app/config bad /app/later 1 /app/lock 1\n"
+    );
+    site.sh("quoratectl undo /app/ --to-revision 2 --with-leases --yes");
+    assert_eq!(site.sh(ALL_KEYS), "/app/config first\n");
+}
+
+#[test]
+fn objects_of_an_undo_and_of_an_import_share_no_revision() {
+    let _turn = share_machine();
+    let site = Site::start(1);
+    let counts = site.sh(
+        r#"for name in a b c; do quoratectl put /registry/configmaps/shop/$name "{\"metadata\":{\"uid\":\"$name\"}}"; done > /dev/null
+        count() { quoratectl get --prefix /registry/ -w fields | grep ModRevision | sort -u | wc -l; }
+        { quoratectl export /registry/ > objects; quoratectl del --prefix /registry/; quoratectl import objects; } > /dev/null
+        count
+        { quoratectl del --prefix /registry/; quoratectl undo /registry/ --to-revision 5 --yes; } > /dev/null
+        count"#,
+    );
+    assert_eq!(counts, "3\n3\n");
+}
+
+#[test]
+fn name_that_fits_several_deletions_gets_a_command_for_each() {
+    let _turn = share_machine();
+    let mut site = Site::start(1);
+    site.sh(
+        r#"object() { quoratectl put /registry/$1 "{\"metadata\":{\"uid\":\"$2\"${3-}}}"; }
+        object namespaces/shop first; object deployments/shop/retired r
+        object namespaces/shop first ',"deletionTimestamp":"t"'
+        quoratectl del /registry/deployments/shop/retired; quoratectl del /registry/namespaces/shop
+        object namespaces/shop second; object deployments/shop/web w
+        quoratectl del /registry/deployments/shop/web"#,
+    );
+    let several = site.sh("! quoratectl undo --namespace shop --namespace other --yes 2>&1");
+    assert_has(&several, &["needs one name"]);
+    let output = site.sh("! quoratectl undo --namespace shop --yes 2>&1");
+    assert_has(
+        &output,
+        &[
+            "fits several deletions",
+            "--to-revision 4 --until-revision 7",
+        ],
+    );
+    paste_last_command(&mut site, &output);
+    let keys = site.sh(ALL_KEYS);
+    assert!(
+        keys.contains("shop/web") && !keys.contains("retired"),
+        "{keys}"
+    );
 }
 
 #[test]
@@ -170,8 +244,11 @@ fn undo_of_a_running_deletion_brings_back_what_is_deleted_after_the_stop() {
         ],
     );
     let keys = site.sh(ALL_KEYS);
-    assert_has(&keys, &["shop/first", "shop/late", "later"]);
-    assert!(!keys.contains("substitute"), "{keys}");
+    assert_has(&keys, &["shop/first", "shop/late", "shop/patched"]);
+    assert!(
+        !keys.contains("substitute") && !keys.contains("later"),
+        "{keys}"
+    );
 }
 
 #[test]
@@ -220,16 +297,17 @@ fn rest_of_a_stopped_deletion_is_undone_only_in_its_namespace_and_not_for_ever()
             done
         }
         finish_pass > /dev/null &
-        timeout 50 quoratectl undo /registry/ --only-deleted --to-revision 8 --yes || echo failed
+        timeout 50 quoratectl undo /registry/ --only-deleted --to-revision 8 --allow-unreadable --yes || echo failed
         touch done
         wait"#,
     );
     assert_has(
         &output,
         &[
-            "shop/unwanted was deleted or replaced again",
-            "shop/taken was deleted or replaced again",
+            "shop/unwanted: it was deleted again",
+            "shop/taken: another object has its name",
             "Keys rolled back",
+            "failed",
         ],
     );
     let keys = site.sh(ALL_KEYS);
@@ -246,17 +324,17 @@ fn deleted_keys_that_somebody_has_written_since_stay_as_they_are() {
         quoratectl del /a/1; quoratectl put /a/1 between; quoratectl del /a/lock
         for key in 2 3 4; do quoratectl del /a/$key; done");
     let history = site.sh("quoratectl history '/a/*'");
-    let output = paste_last_command(&mut site, &history);
+    let output = paste_failing_command(&mut site, &history);
     assert_has(
         &output,
-        &["3 to create, 0 to change", "1 skipped", "left out: 1"],
+        &["3 to create, 0 to change", "left   /a/1", "skip   /a/lock"],
     );
 
     site.sh("quoratectl put /a/2 later; quoratectl del /a/3");
     let expected = "/a/1 between /a/2 later /a/4 old /app/config first\n";
-    paste_last_command(&mut site, &history);
+    paste_failing_command(&mut site, &history);
     assert_eq!(site.sh(ALL_KEYS), expected);
-    site.sh("quoratectl undo --exact /a/2 --only-deleted --to-revision 6 --yes");
+    site.sh("! quoratectl undo --exact /a/2 --only-deleted --to-revision 6 --yes");
     assert_eq!(site.sh(ALL_KEYS), expected);
 }
 
@@ -264,12 +342,13 @@ fn deleted_keys_that_somebody_has_written_since_stay_as_they_are() {
 fn reversal_warns_of_the_writes_of_other_clients() {
     let _turn = share_machine();
     let site = Site::start(1);
-    // An owned object makes the command wait for the garbage collector.
-    let output = site.sh(r#"KEY=/registry/replicasets/shop/r
-        quoratectl put $KEY '{"metadata":{"uid":"r","ownerReferences":[{"uid":"d"}]}}'
-        quoratectl del $KEY
+    // The command pauses between an owner and its dependent.
+    let output = site.sh(r#"KEY=/registry/configmaps/shop/c
+        quoratectl put $KEY '{"metadata":{"uid":"c"}}'
+        quoratectl put ${KEY}1 '{"metadata":{"uid":"c1","ownerReferences":[{"uid":"c"}]}}'
+        quoratectl del --prefix $KEY
         timeout 30 sh -c "until quoratectl get $KEY | grep -q uid; do sleep 0.1; done; quoratectl put /outside 1; quoratectl put ${KEY}2 1" &
-        quoratectl undo /registry/ --only-deleted --to-revision 3 --yes
+        quoratectl undo /registry/ --only-deleted --to-revision 4 --yes
         wait"#);
     assert_has(
         &output,
@@ -278,7 +357,7 @@ fn reversal_warns_of_the_writes_of_other_clients() {
 }
 
 #[test]
-fn signal_leaves_no_replaced_key_deleted() {
+fn killed_undo_leaves_no_key_deleted() {
     let _turn = share_machine();
     let site = Site::start(1);
     let counts = site.sh(
@@ -290,7 +369,7 @@ fn signal_leaves_no_replaced_key_deleted() {
             before=$(revision)
             quoratectl undo /a/ --to-revision 22 --yes > output 2>&1 &
             until [ $(revision) -gt $before ] || grep -q '0 to change, 0' output; do :; done
-            kill $! 2> /dev/null || true
+            kill -9 $! 2> /dev/null || true
             wait $! || true
             count
         done"#,
@@ -299,25 +378,16 @@ fn signal_leaves_no_replaced_key_deleted() {
 }
 
 #[test]
-fn dependent_that_is_collected_after_its_undo_is_written_again() {
+fn dependent_that_is_collected_after_its_undo_is_named() {
     let _turn = share_machine();
     let site = Site::start(1);
-    let output = site.sh(r#"KEY=/registry/replicasets/shop/r
-        quoratectl put $KEY '{"metadata":{"uid":"r","ownerReferences":[{"uid":"d"}]}}'
+    let output = site.sh(r#"KEY=/registry/configmaps/shop/c
+        quoratectl put $KEY '{"metadata":{"uid":"c","ownerReferences":[{"uid":"d"}]}}'
         quoratectl del $KEY
         timeout 30 sh -c "until quoratectl del $KEY | grep -q 1; do sleep 0.1; done" &
-        quoratectl undo --exact $KEY --to-revision 3 --yes
-        wait
-        quoratectl get $KEY -w fields"#);
-    assert_has(&output, &[r#""ModRevision" : 7"#]);
-
-    let output = site.sh(r#"KEY=/registry/replicasets/shop/r
-        quoratectl del $KEY
-        timeout 30 sh -c "until quoratectl get $KEY | grep -q uid; do sleep 0.1; done; quoratectl put $KEY foreign" &
-        quoratectl undo --exact $KEY --to-revision 7 --yes
-        wait
-        quoratectl get $KEY"#);
-    assert_has(&output, &["was deleted or replaced again", "foreign"]);
+        quoratectl undo --exact $KEY --to-revision 3 --yes || echo failed
+        wait"#);
+    assert_has(&output, &["shop/c: it was deleted again", "failed"]);
 }
 
 #[test]

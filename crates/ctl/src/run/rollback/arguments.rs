@@ -1,4 +1,4 @@
-//! The arguments of the command, and those of the command that undoes it.
+//! The arguments of the command.
 
 use std::path::PathBuf;
 
@@ -10,8 +10,7 @@ use quorate_kubernetes::{Container, Registry};
 use crate::failure::{Failure, Outcome};
 use crate::run::backup::moment;
 use crate::run::backup::opened::Location;
-use crate::run::connection_flags::connection_flags;
-use crate::run::invocation::{Connected, file_flag};
+use crate::run::invocation::file_flag;
 use crate::run::{Invocation, selection};
 
 /// Flags that mean nothing for a snapshot file. It has no times, and its revisions need not be those of the cluster.
@@ -116,13 +115,4 @@ fn decode_hex(digits: &[u8]) -> Option<Vec<u8>> {
         bytes.push(u8::try_from(high * 16 + low).ok()?);
     }
     Some(bytes)
-}
-
-/// Returns the command that puts the keys back to a revision. It reaches the same cluster, and has no password.
-pub(super) fn undo_command(ctx: &Connected, selection: &Selection, revision: i64) -> String {
-    format!(
-        "quoratectl rollback {} --to-revision {revision}{}",
-        selection.arguments(),
-        connection_flags(&ctx.flags, &ctx.settings)
-    )
 }

@@ -1,22 +1,26 @@
-//! The earlier states of the selected keys, and what they say about each key.
+//! Reads the earlier states of the selected keys, and compares them with the current one.
 
 use bytes::Bytes;
 use quorate_archive::Target;
+use quorate_insight::deletions::Change;
 use quorate_insight::selection::Selection;
-use quorate_kubernetes::{Identity, is_encrypted, is_terminating};
+use quorate_kubernetes::Container;
 use quorate_proto::mvccpb::KeyValue;
+use quorate_undo::{DeletedKeys, Difference, FileError, Options, Plan, Planner};
 
 use super::arguments::Wanted;
-use super::deleted_keys::{Deleted, DeletedKeys};
+use super::cluster::Cluster;
 use super::last_deletion::LastDeletion;
 use super::pages::{Origin, Pages};
 use super::report::Report;
 use super::{old_state, snapshot_file};
 use crate::failure::{Failure, Outcome};
+use crate::run::backup::opened::Location;
 use crate::run::invocation::Connected;
-
-/// Most deletions of a key that are undone after a deletion was stopped. A controller that deletes it more often has a reason.
-const DELETIONS_MAX: usize = 2;
+use crate::run::past::{Past, Visitor};
+use crate::run::selection::registry;
+use crate::spool;
+use crate::terminal::show_progress;
 
 /// The earlier states that are compared with the current one.
 pub(super) struct Earlier<'a> {
@@ -29,30 +33,24 @@ pub(super) struct Earlier<'a> {
     until: Option<Pages<'a>>,
     /// The deletions, if only these are undone. A snapshot file has none.
     deleted: Option<DeletedKeys>,
-    /// Set once the keys have been written, if only the rest of a stopped deletion is undone.
-    stopped: Option<Stopped>,
-    /// The key that was judged last.
-    previous: Option<Bytes>,
+    /// Last revision whose deletions were read; 0 before that.
+    read_until: i64,
+    /// True once any of the compared states has had a selected key.
+    pub(super) has_keys: bool,
 }
 
-/// The deletions of namespaces and definitions that the command has stopped.
-struct Stopped {
-    /// The keys of each.
-    containers: Vec<Selection>,
-    /// Revision at which they were still running.
-    revision: i64,
+/// Takes in the changes that are read, up to the first failure.
+struct Deletions {
+    keys: DeletedKeys,
+    failure: Option<FileError>,
 }
 
-/// The decision about a key.
-pub(super) enum Verdict {
-    /// There is nothing to undo.
-    Unchanged,
-    /// It was changed again, and stays as it is.
-    Superseded,
-    /// It is deleted each time that it comes back, or a controller has created another object with its name.
-    Abandoned,
-    /// It goes back to this version, or is deleted if there is none.
-    Restore(Option<KeyValue>),
+impl Visitor for Deletions {
+    fn visit(&mut self, change: Change) {
+        if self.failure.is_none() {
+            self.failure = self.keys.add(change).err();
+        }
+    }
 }
 
 impl<'a> Earlier<'a> {
@@ -98,9 +96,10 @@ impl<'a> Earlier<'a> {
         let mut earlier = Self::new(old, until_revision, only_deleted);
         if only_deleted {
             earlier.deleted = Some(DeletedKeys::new(
-                ctx,
+                registry(flags),
                 earlier.old.revision(),
                 until_revision,
+                Box::new(spool::new()),
             ));
         } else if let Some(revision) = until_revision {
             let until = old_state::find(ctx, selection, Target::Revision(revision), location);
@@ -116,8 +115,8 @@ impl<'a> Earlier<'a> {
             only_deleted,
             until: None,
             deleted: None,
-            stopped: None,
-            previous: None,
+            read_until: 0,
+            has_keys: false,
         }
     }
 
@@ -126,7 +125,6 @@ impl<'a> Earlier<'a> {
         Self {
             old: self.old.select(selection),
             until: self.until.map(|until| until.select(selection)),
-            previous: None,
             ..self
         }
     }
@@ -136,53 +134,97 @@ impl<'a> Earlier<'a> {
         self.deleted.is_some() && self.until_revision.is_none()
     }
 
-    /// Limits all further comparisons to the rest of the deletions of these namespaces and definitions.
-    pub(super) fn follow_up(&mut self, containers: Vec<Selection>) {
+    /// Limits all further plans to the rest of the deletions of these namespaces and definitions.
+    pub(super) fn follow_up(&mut self, containers: Vec<Container>) {
         self.old.follows_writes = true;
-        if let Some(deleted) = &mut self.deleted
-            && let Some(revision) = deleted.read_until()
-        {
-            deleted.count_anew();
-            self.stopped = Some(Stopped {
-                containers,
-                revision,
-            });
+        if let Some(deleted) = &mut self.deleted {
+            deleted.follow_up(containers, self.read_until);
         }
     }
 
-    /// Returns the current state: that at the last deletion that was read, or else the newest one.
-    pub(super) fn current(&self, ctx: &'a Connected, selection: &Selection) -> Pages<'a> {
-        let read_until = self.deleted.as_ref().and_then(DeletedKeys::read_until);
-        let revision = read_until.unwrap_or(0);
-        Pages::new(ctx, Origin::Current, selection, revision)
+    /// Compares the states with the current one, and returns the writes. Lists the decisions and warnings in `report`.
+    pub(super) async fn plan(
+        &mut self,
+        ctx: &'a Connected,
+        selection: &Selection,
+        report: &mut Report,
+    ) -> Outcome<Plan> {
+        let gap = self.read_deletions(ctx, selection).await?;
+        let mut now = Pages::new(ctx, Origin::Current, selection, self.read_until);
+        let options = Options {
+            registry: registry(&ctx.flags),
+            target: self.old.revision(),
+            with_leases: ctx.flags.bool("with-leases"),
+            allows_unreadable: ctx.flags.bool("allow-unreadable"),
+        };
+        let cluster = Cluster(ctx);
+        let mut planner = Planner::new(&cluster, &options, Box::new(spool::new()));
+        let mut list = |key: &[u8], decision: &_| report.list(key, decision);
+        let mut previous = None;
+        while let Some(key) = self.next_key(previous.as_ref(), &mut now).await? {
+            self.has_keys = true;
+            if let Some(difference) = self.compare(key.clone(), now.take(&key))? {
+                planner.add(difference, &mut list).await?;
+            }
+            previous = Some(key);
+        }
+        let plan = planner.finish(&mut list).await?;
+        show_progress("");
+        for warning in gap
+            .into_iter()
+            .chain(plan.warnings.iter().map(ToString::to_string))
+        {
+            report.warn(warning);
+        }
+        Ok(plan)
     }
 
-    /// Reads the deletions up to the present, if only these are undone. Returns the warnings about those that are left out.
-    pub(super) async fn read_deletions(
+    /// Reads the changes up to the present, if only deletions are undone. Returns a warning if some that follow the wanted ones
+    /// cannot be read.
+    async fn read_deletions(
         &mut self,
         ctx: &Connected,
         selection: &Selection,
-    ) -> Outcome<Vec<String>> {
-        let Some(deleted) = self.deleted.take() else {
-            return Ok(Vec::new());
+    ) -> Outcome<Option<String>> {
+        let Some(keys) = self.deleted.take() else {
+            return Ok(None);
         };
-        let (deleted, gap) = deleted.read_on(ctx, selection).await?;
-        let mut warnings = Vec::from_iter(gap);
-        if deleted.with_lease > 0 && self.stopped.is_none() {
-            let count = deleted.with_lease;
-            warnings.push(format!(
-                "deleted keys with a lease, such as locks, are left out: {count}"
-            ));
+        let target = self.old.revision();
+        let location = Location::of(&ctx.flags)?;
+        let past = Past::open(ctx, selection).await?;
+        let next = self.read_until.max(target) + 1;
+        let visitor = Deletions {
+            keys,
+            failure: None,
+        };
+        let (read, reach) = past.read_from(next, location.as_ref(), 0, visitor).await?;
+        if let Some(failure) = read.failure {
+            return Err(failure.into());
         }
-        self.deleted = Some(deleted);
-        Ok(warnings)
+        self.deleted = Some(read.keys);
+        self.read_until = past.revision();
+        let Some(gap) = past.describe_missing(&reach).await else {
+            return Ok(None);
+        };
+        let until = self.until_revision.unwrap_or(i64::MAX);
+        if reach.missing.is_some_and(|(first, _)| first <= until) {
+            return Err(Failure::error(format!(
+                "to bring back only deleted keys, all changes after revision {target} are needed. {gap}"
+            )));
+        }
+        Ok(Some(format!(
+            "keys that were deleted again later may come back too. {gap}"
+        )))
     }
 
-    /// Returns the smallest key that is not judged yet, in any earlier state or in the state `now`.
-    pub(super) async fn next_key(&mut self, now: &mut Pages<'a>) -> Outcome<Option<Bytes>> {
+    /// Returns the smallest key after `previous`, in any earlier state or in the state `now`.
+    async fn next_key(
+        &mut self,
+        previous: Option<&Bytes>,
+        now: &mut Pages<'a>,
+    ) -> Outcome<Option<Bytes>> {
         let deleted = self.deleted.as_ref();
-        let mut keys =
-            Vec::from_iter(deleted.and_then(|deleted| deleted.key_after(self.previous.as_ref())));
+        let mut keys = Vec::from_iter(deleted.and_then(|deleted| deleted.key_after(previous)));
         for state in [Some(&mut self.old), self.until.as_mut(), Some(now)]
             .into_iter()
             .flatten()
@@ -192,97 +234,20 @@ impl<'a> Earlier<'a> {
         Ok(keys.into_iter().min())
     }
 
-    /// Judges the next key, whose current version is `now`. Fails if an earlier version comes from a shadow's archive, and the current one
-    /// cannot descend from it.
-    pub(super) fn judge(&mut self, key: &Bytes, now: Option<&KeyValue>) -> Outcome<Verdict> {
-        self.previous = Some(key.clone());
-        let old = self.old.take_checked(key, now)?;
+    /// Compares the next key, whose current version is `now`. Fails if an earlier version comes from a shadow's archive, and the
+    /// current one cannot descend from it.
+    fn compare(&mut self, key: Bytes, now: Option<KeyValue>) -> Outcome<Option<Difference>> {
+        let old = self.old.take_checked(&key, now.as_ref())?;
+        if let Some(deleted) = &mut self.deleted {
+            return Ok(deleted.compare(key, old, now)?);
+        }
         if self.only_deleted {
-            return self.judge_deletion(key, old, now);
+            return Ok(Difference::of_missing(key, old, now));
         }
-        let undone = match &mut self.until {
-            Some(until) => until.take_checked(key, now)?,
-            None => now.cloned(),
+        let mistaken = match &mut self.until {
+            Some(until) => until.take_checked(&key, now.as_ref())?,
+            None => now.clone(),
         };
-        let undone = contents(undone.as_ref());
-        Ok(
-            if [contents(now), undone].contains(&contents(old.as_ref())) {
-                Verdict::Unchanged
-            } else if undone != contents(now) {
-                Verdict::Superseded
-            } else {
-                Verdict::Restore(old)
-            },
-        )
+        Ok(Difference::of_changes(key, old, mistaken.as_ref(), now))
     }
-
-    /// Brings a key back as it was before its last deletion, unless somebody has written it since. `old` is its version at the target.
-    fn judge_deletion(
-        &mut self,
-        key: &Bytes,
-        mut old: Option<KeyValue>,
-        now: Option<&KeyValue>,
-    ) -> Outcome<Verdict> {
-        let is_gone = now.is_none_or(|kv| is_terminating(&kv.value));
-        let deleted = match &mut self.deleted {
-            Some(deleted_keys) => {
-                let deleted = deleted_keys.find(key);
-                // The last version of an encrypted object may be the one that marks it as terminating.
-                if let Some(deleted) = deleted
-                    && !old.as_ref().is_some_and(|kv| is_encrypted(&kv.value))
-                {
-                    old = deleted_keys.last_version(deleted)?.or(old);
-                }
-                deleted
-            }
-            None => is_gone.then(Deleted::default),
-        };
-        let old = old.filter(|old| contents(Some(old)) != contents(now));
-        let (Some(deleted), Some(old)) = (deleted, old) else {
-            return Ok(Verdict::Unchanged);
-        };
-        let until = self.until_revision.unwrap_or(i64::MAX);
-        let is_displaced = now.is_some_and(|now| self.is_another_object(&old, now));
-        let is_written = !is_gone || now.is_some_and(|now| now.mod_revision > until);
-        let is_superseded = is_displaced || is_written || deleted.is_deleted_again;
-        Ok(match &self.stopped {
-            None if is_superseded => Verdict::Superseded,
-            Some(stopped) if !stopped.has_deleted(&old, deleted) => Verdict::Unchanged,
-            Some(_) if is_displaced || deleted.count > DELETIONS_MAX => Verdict::Abandoned,
-            Some(_) if is_superseded => Verdict::Unchanged,
-            _ => Verdict::Restore(Some(old)),
-        })
-    }
-
-    /// Returns true if a `later` version only has the name of the `old` one: the key has been deleted and created again.
-    pub(super) fn is_another_object(&self, old: &KeyValue, later: &KeyValue) -> bool {
-        match (Identity::of(&old.value), Identity::of(&later.value)) {
-            (Some(old), Some(later)) => old.uid != later.uid,
-            _ => later.create_revision > self.old.revision().max(old.mod_revision),
-        }
-    }
-
-    /// Returns true if a version comes back although its key was created after the target.
-    pub(super) fn is_young(&self, old: &KeyValue) -> bool {
-        self.deleted.is_some()
-            && self.stopped.is_none()
-            && old.create_revision > self.old.revision()
-    }
-}
-
-impl Stopped {
-    /// Returns true if the deletion of a version may be the rest of these. Controllers also create and delete objects as usual again.
-    fn has_deleted(&self, version: &KeyValue, deleted: Deleted) -> bool {
-        let is_inside = self
-            .containers
-            .iter()
-            .any(|keys| keys.contains(&version.key));
-        let has_existed = deleted.first_created <= self.revision;
-        is_inside && has_existed && !is_terminating(&version.value)
-    }
-}
-
-/// Returns the value and the lease of a key that exists.
-pub(super) fn contents(kv: Option<&KeyValue>) -> Option<(&[u8], i64)> {
-    kv.map(|kv| (&kv.value[..], kv.lease))
 }

@@ -1,7 +1,9 @@
 //! Finds the revisions in which Kubernetes has last deleted a namespace or a definition.
 
+use std::cmp::Reverse;
+
 use jiff::Timestamp;
-use quorate_insight::deletions::Change;
+use quorate_insight::deletions::{Change, Deletion, Deletions};
 use quorate_insight::selection::Selection;
 use quorate_insight::text::escape;
 use quorate_kubernetes::{Container, Identity, Registry};
@@ -9,11 +11,15 @@ use quorate_kubernetes::{Container, Identity, Registry};
 use crate::failure::{Failure, Outcome};
 use crate::run::backup::moment;
 use crate::run::backup::opened::Location;
+use crate::run::destination::Destination;
 use crate::run::invocation::Connected;
 use crate::run::past::{FIRST_WRITE, Past, Visitor};
 
+/// Most deletions within a container that an error lists.
+const LISTED_MAX: usize = 5;
+
 /// The deletion of a container.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(super) struct LastDeletion {
     /// Revision that has marked it as terminating.
     pub(super) begun: i64,
@@ -22,27 +28,53 @@ pub(super) struct LastDeletion {
     /// True if a rollback has made it intact. That rollback may have been interrupted.
     is_stopped: bool,
     unix_ms: Option<u64>,
-    /// False if its value does not show when it was marked.
-    is_readable: bool,
+    /// `None` if its value shows neither that nor when it was marked.
+    uid: Option<String>,
 }
 
-/// Follows the changes of a container's key.
+/// Follows the changes of a container's key. It keeps the last deletion of each object that has had this key, the newest last.
 #[derive(Default)]
-struct Search(Option<LastDeletion>);
+struct Search(Vec<LastDeletion>);
+
+/// Follows the changes within a container, and keeps the largest deletions that are not just the work of controllers.
+struct Within {
+    open: Deletions,
+    largest: Vec<Deletion>,
+}
+
+impl Visitor for Within {
+    fn visit(&mut self, change: Change) {
+        let ended = self.open.add(&change);
+        self.keep(ended);
+    }
+}
+
+impl Within {
+    fn keep(&mut self, ended: impl IntoIterator<Item = Deletion>) {
+        for deletion in ended.into_iter().filter(Deletion::has_unowned_keys) {
+            self.largest.push(deletion);
+            self.largest
+                .sort_by_key(|deletion| Reverse(deletion.weight()));
+            self.largest.truncate(LISTED_MAX);
+        }
+    }
+}
 
 impl Visitor for Search {
     fn visit(&mut self, change: Change) {
         if change.begins_deletion() {
             let previous = change.previous.as_ref();
-            self.0 = Some(LastDeletion {
+            let uid = previous.and_then(|kv| Some(Identity::of(&kv.value)?.uid));
+            self.0.retain(|earlier| earlier.uid != uid);
+            self.0.push(LastDeletion {
                 begun: change.kv.mod_revision,
                 ended: None,
                 is_stopped: false,
                 unix_ms: change.unix_ms,
-                is_readable: previous.is_some_and(|kv| Identity::of(&kv.value).is_some()),
+                uid,
             });
         }
-        let Some(deletion) = self.0.as_mut().filter(|last| last.ended.is_none()) else {
+        let Some(deletion) = self.0.last_mut().filter(|last| last.ended.is_none()) else {
             return;
         };
         deletion.is_stopped = !change.is_part_of_deletion();
@@ -53,7 +85,7 @@ impl Visitor for Search {
 }
 
 impl LastDeletion {
-    /// Searches the cluster's history, and then ever earlier parts of the archive.
+    /// Searches the cluster's history, and then ever earlier parts of the archive. Fails if the name fits several deletions.
     pub(super) async fn find(
         ctx: &Connected,
         registry: &Registry,
@@ -67,7 +99,7 @@ impl LastDeletion {
         let now_ms = Timestamp::now().as_millisecond().unsigned_abs();
         let mut has_earlier = location.is_some() && reach.missing.is_some();
         let mut since_ms = now_ms;
-        while search.0.is_none() && has_earlier {
+        while search.0.is_empty() && has_earlier {
             let read = past.read_from(FIRST_WRITE, location, since_ms, Search::default());
             (search, reach) = read.await?;
             // A later deletion may be in the part that cannot be read.
@@ -84,21 +116,87 @@ impl LastDeletion {
             since_ms = from_ms.saturating_sub(now_ms - from_ms + 1);
         }
         let key = escape(key.as_bytes());
-        match search.0 {
-            Some(deletion) if deletion.is_readable => Ok(deletion),
-            Some(_) => Err(Failure::error(format!(
+        let Some(last) = search.0.last() else {
+            let advice = past.describe_missing(&reach).await;
+            let advice = advice
+                .as_deref()
+                .unwrap_or("Check the name and --etcd-prefix.");
+            return Err(Failure::error(format!(
+                "no deletion of {key} was found. {advice}"
+            )));
+        };
+        if last.uid.is_none() {
+            return Err(Failure::error(format!(
                 "{key} is encrypted or unreadable, so the beginning of its deletion is unknown; specify --to-time or --to-revision"
-            ))),
-            None => {
-                let advice = past.describe_missing(&reach).await;
-                let advice = advice
-                    .as_deref()
-                    .unwrap_or("Check the name and --etcd-prefix.");
-                Err(Failure::error(format!(
-                    "no deletion of {key} was found. {advice}"
-                )))
-            }
+            )));
         }
+        let selection = Selection::Container(registry.clone(), container.clone());
+        let mut choices = Vec::from_iter(
+            search
+                .0
+                .iter()
+                .map(|deletion| (deletion.describe(container), deletion.command(&selection))),
+        );
+        for later in last
+            .later_deletions(ctx, registry, &selection, location)
+            .await?
+        {
+            let time = moment::about(later.unix_ms);
+            let text = format!(
+                "Somebody {} in {}{time}",
+                later.describe(),
+                later.revisions()
+            );
+            choices.push((text, later.undo_command(&selection)));
+        }
+        if choices.len() == 1 {
+            return Ok(last.clone());
+        }
+        let flags = Destination::find(ctx).await.flags;
+        let mut text = "the name fits several deletions, so nothing was changed. Run the command of the one that you mean.".to_owned();
+        for (description, command) in choices {
+            text += &format!("\n{description}\n    to undo it: {command}{flags}");
+        }
+        Err(Failure::error(text))
+    }
+
+    /// Returns the largest deletions within the container since this one has ended.
+    async fn later_deletions(
+        &self,
+        ctx: &Connected,
+        registry: &Registry,
+        selection: &Selection,
+        location: Option<&Location>,
+    ) -> Outcome<Vec<Deletion>> {
+        // The deletions after a stop are the rest of this one.
+        let Some(ended) = self.ended.filter(|_| !self.is_stopped) else {
+            return Ok(Vec::new());
+        };
+        let within = Within {
+            open: Deletions::new(registry.clone()),
+            largest: Vec::new(),
+        };
+        let past = Past::open(ctx, selection).await?;
+        let (mut within, _) = past.read_from(ended + 1, location, 0, within).await?;
+        let open = within.open.take_if(|_| true);
+        within.keep(open);
+        within
+            .largest
+            .sort_by_key(|deletion| deletion.first_revision);
+        Ok(within.largest)
+    }
+
+    /// Returns the command that undoes exactly this deletion, without the flags that lead to the cluster.
+    fn command(&self, selection: &Selection) -> String {
+        let until = self
+            .ended
+            .map(|revision| format!(" --until-revision {revision}"));
+        format!(
+            "quoratectl undo {} --only-deleted --to-revision {}{}",
+            selection.arguments(),
+            self.begun - 1,
+            until.unwrap_or_default()
+        )
     }
 
     /// Describes it in one line.

@@ -1,33 +1,27 @@
-//! The command `rollback`: puts some keys of a live cluster back to an earlier moment.
+//! The command `undo`, or `rollback`: reads the earlier states of some keys, and has the crate `undo` plan and write their return.
 
 mod arguments;
-mod change_file;
-mod changes;
-mod collected;
-mod deleted_keys;
+mod cluster;
 mod earlier;
-mod follow_up;
 mod last_deletion;
-mod needs;
 mod old_state;
 mod pages;
 mod report;
+mod reversal;
 mod snapshot_file;
-mod write;
 
-use std::collections::BTreeSet;
+use std::time::Duration;
 
 use quorate_insight::selection::Selection;
 use quorate_insight::text::quote_word;
-use tokio::sync::Mutex;
+use quorate_undo::apply;
 
-use self::arguments::{Keys, Wanted, undo_command};
-use self::changes::Changes;
+use self::arguments::{Keys, Wanted};
+use self::cluster::Cluster;
 use self::earlier::Earlier;
-use self::follow_up::follow_up;
 use self::pages::{Origin, Pages};
 use self::report::Report;
-use self::write::Writer;
+use self::reversal::Reversal;
 use super::Invocation;
 use super::backup::confirm;
 use super::destination::Destination;
@@ -35,7 +29,18 @@ use super::interrupt::Interrupt;
 use super::invocation::Connected;
 use super::past::header;
 use crate::failure::{Failure, Outcome};
-use crate::terminal::print_error;
+use crate::terminal::{print_error, show_progress};
+
+/// Time between two looks at a deletion that was stopped, and the number of looks without a new deletion after which it has ended.
+const FOLLOW_UP_INTERVAL: Duration = Duration::from_secs(1);
+const QUIET_FOLLOW_UPS: usize = 5;
+
+/// The advice for writes that have begun and not ended.
+struct Unfinished {
+    /// Changes of the flags for a rerun.
+    rerun_flags: String,
+    reversal: String,
+}
 
 /// Runs `rollback`. If it fails or is interrupted while it writes, tells the user how to finish it.
 pub(super) async fn rollback(invocation: Invocation) -> Outcome {
@@ -46,133 +51,115 @@ pub(super) async fn rollback(invocation: Invocation) -> Outcome {
     header(&ctx, &keys.selection).await?;
     ctx.silence().await?;
     let mut report = Report::new(&ctx.flags);
-    let mut rerun_flags = None;
-    let replacing = Mutex::new(());
+    let mut unfinished = None;
     let mut interrupt = Interrupt::unless_ignored()?;
-    let interrupted = async {
-        interrupt.wait().await;
-        replacing.lock().await
-    };
-    let writer = Writer::new(&ctx, &mut report, &replacing);
     let outcome = tokio::select! {
-        outcome = run(&ctx, keys, wanted, writer, &mut rerun_flags) => outcome,
-        _ = interrupted => Err(Failure::error("interrupted")),
+        outcome = run(&ctx, keys, wanted, &mut report, &mut unfinished) => outcome,
+        _ = interrupt.wait() => Err(Failure::error("interrupted")),
     };
-    if let Some(flags) = rerun_flags.filter(|_| !is_refused_by_shadow(&outcome)) {
+    if let Some(unfinished) = unfinished.filter(|_| !is_refused_by_shadow(&outcome)) {
+        report.show_undo(unfinished.reversal);
         print_error(&format!(
-            "The rollback is incomplete. To finish it, rerun the command{flags}"
+            "The rollback is incomplete. To finish it, rerun the command{}",
+            unfinished.rerun_flags
         ));
     }
     report.finish(outcome)
 }
 
-/// Compares the wanted state with the current one, asks for confirmation, writes the changes, and prints the command
-/// that undoes them. While it writes, `rerun_flags` says with which flags the command can be resumed.
+/// Shows the plan, asks for confirmation, writes it, and prints the command that reverses it.
 async fn run(
     ctx: &Connected,
     keys: Keys,
     wanted: Wanted,
-    mut writer: Writer<'_>,
-    rerun_flags: &mut Option<String>,
+    report: &mut Report,
+    unfinished: &mut Option<Unfinished>,
 ) -> Outcome {
-    let report = &mut *writer.report;
     let mut selection = keys.selection;
     let is_searched = matches!(wanted, Wanted::BeforeDeletion(..));
     let mut earlier = Earlier::open(ctx, &selection, wanted, report).await?;
     if let Some(pattern) = keys.pattern
         && earlier.old.peek().await?.is_none()
-        && earlier.current(ctx, &selection).peek().await?.is_none()
+        && Pages::new(ctx, Origin::Current, &selection, 0)
+            .peek()
+            .await?
+            .is_none()
     {
         selection = pattern;
         header(ctx, &selection).await?;
         earlier = earlier.select(&selection);
     }
-    if !ctx.flags.bool("dry-run") {
+    let is_dry_run = ctx.flags.bool("dry-run");
+    if !is_dry_run {
         let destination = Destination::find(ctx).await;
         if destination.is_source {
             return Err(refusal_of_shadow(ctx, &selection, &earlier, &destination));
         }
     }
-    let warnings = earlier.read_deletions(ctx, &selection).await?;
     let revision = earlier.old.revision();
     let place = earlier.old.origin().description();
     let heading = format!("Rollback to revision {revision}, from {place}:");
     report.text.line(&heading);
-    let mut now = earlier.current(ctx, &selection);
-    let mut changes = Changes::between(ctx, &mut earlier, &mut now, report).await?;
+    let mut plan = earlier.plan(ctx, &selection, report).await?;
     report.revision = Some(revision);
     report.source = Some(earlier.old.origin().name());
-    report.show_counts(changes.counts);
-    for warning in warnings.iter().chain(&changes.warnings) {
-        report.warn(warning.clone());
-    }
-    if !changes.has_keys {
+    report.show_counts();
+    if !earlier.has_keys {
         return report_no_match(&selection, revision);
     }
-    if changes.counts.total() == 0 || ctx.flags.bool("dry-run") {
+    if is_dry_run {
         return Ok(());
     }
-    confirm(&ctx.flags, "Write these changes?").await?;
-    // The undo command is printed before the writes, so that the user has it after an interruption too. If later writes
-    // are kept, it is printed afterwards, because it needs the revision at which the writes end.
-    let before = header(ctx, &selection).await?.revision;
-    let undo = undo_command(ctx, &selection, before);
-    let keeps_later_writes = earlier.until_revision.is_some() || earlier.only_deleted;
-    if !keeps_later_writes {
-        report.show_undo(undo.clone());
+    if report.planned() == 0 {
+        return report.check_complete();
     }
-    let stopped = std::mem::take(&mut changes.stopped);
+    confirm(&ctx.flags, "Write these changes?").await?;
+    let reversal = Reversal::begin(ctx, &selection, report).await?;
+    let stopped = std::mem::take(&mut plan.stopped);
     let must_follow_up = !stopped.is_empty() && earlier.can_follow_up();
-    *rerun_flags = Some(if is_searched && must_follow_up {
+    let rerun_flags = if is_searched && must_follow_up {
         format!(" with --only-deleted --to-revision {revision}")
     } else if ctx.flags.is_given("to-time") {
         format!(" with --to-revision {revision} instead of --to-time")
     } else {
         String::new()
+    };
+    *unfinished = Some(Unfinished {
+        rerun_flags,
+        reversal: reversal.command.clone(),
     });
-    let mut left = write::write_all(&mut writer, changes).await?;
-    // The follow-up tries the keys again that Kubernetes has changed meanwhile.
-    if must_follow_up && !left.has_refused() {
+    apply(&Cluster(ctx), plan, report).await?;
+    if must_follow_up {
         earlier.follow_up(stopped);
-        left = follow_up(ctx, &selection, earlier, &mut writer).await?;
+        follow_up(ctx, &selection, earlier, report).await?;
     }
-    *rerun_flags = None;
-    let total = format!("Keys rolled back: {}", writer.report.written);
-    writer.report.text.line(&total);
-    if keeps_later_writes {
-        show_reversal(ctx, &selection, &undo, before, writer).await?;
-    }
-    left.into_outcome(keeps_later_writes)
+    *unfinished = None;
+    report
+        .text
+        .line(&format!("Keys rolled back: {}", report.written));
+    reversal.show(ctx, &selection, report).await?;
+    report.check_complete()
 }
 
-/// Prints the command `undo`, limited to the revisions since `before`. Warns if it would also undo writes of other clients.
-async fn show_reversal(
-    ctx: &Connected,
+/// Brings back each object that Kubernetes still deletes after its deletion was stopped, until that has ended.
+async fn follow_up<'a>(
+    ctx: &'a Connected,
     selection: &Selection,
-    undo: &str,
-    before: i64,
-    writer: Writer<'_>,
+    mut earlier: Earlier<'a>,
+    report: &mut Report,
 ) -> Outcome {
-    let end = header(ctx, selection).await?.revision;
-    writer
-        .report
-        .show_undo(format!("{undo} --until-revision {end}"));
-    let own = BTreeSet::from_iter(writer.revisions);
-    let is_foreign =
-        |revision: i64| revision > before && revision <= end && !own.contains(&revision);
-    if !(before..=end).any(is_foreign) {
-        return Ok(());
-    }
-    let mut keys = Pages::new(ctx, Origin::Current, selection, end).keys_only();
-    let mut count = 0;
-    while let Some(key) = keys.peek().await? {
-        let kv = keys.take(&key);
-        count += u64::from(kv.is_some_and(|kv| is_foreign(kv.mod_revision)));
-    }
-    if count > 0 {
-        writer.report.warn(format!(
-            "that command also undoes the writes of other clients to {count} keys; preview it with --dry-run"
-        ));
+    let mut quiet_looks = 0;
+    while quiet_looks < QUIET_FOLLOW_UPS {
+        show_progress("waiting until Kubernetes has stopped deleting");
+        tokio::time::sleep(FOLLOW_UP_INTERVAL).await;
+        earlier = earlier.select(selection);
+        let plan = earlier.plan(ctx, selection, report).await?;
+        let written_before = report.written;
+        apply(&Cluster(ctx), plan, report).await?;
+        quiet_looks = match report.written > written_before {
+            true => 0,
+            false => quiet_looks + 1,
+        };
     }
     Ok(())
 }
@@ -200,6 +187,11 @@ fn refusal_of_shadow(
     }
     if earlier.only_deleted {
         words.push("--only-deleted".to_owned());
+    }
+    for flag in ["with-leases", "allow-unreadable"] {
+        if ctx.flags.bool(flag) {
+            words.push(format!("--{flag}"));
+        }
     }
     words.push(format!("--to-revision {}", earlier.old.revision()));
     if let Some(until) = earlier.until_revision {

@@ -227,15 +227,6 @@ pub(super) async fn range(
         .await
 }
 
-/// Returns the current version of a key.
-pub(super) async fn current(ctx: &Connected, key: &Bytes) -> Outcome<Option<KeyValue>> {
-    let request = RangeRequest {
-        key: key.clone(),
-        ..RangeRequest::default()
-    };
-    Ok(range(ctx, &request).await.map_err(to_failure)?.kvs.pop())
-}
-
 /// Serves a range request from the store of a replay or a snapshot file.
 fn read_local(reader: &Reader, request: &RangeRequest) -> Outcome<RangeResponse> {
     let failed = |error: &dyn std::error::Error| Failure::error(error.to_string());

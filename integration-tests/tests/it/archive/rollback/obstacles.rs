@@ -64,7 +64,7 @@ fn goes_on_after_keys_that_are_refused(binary: &Binary) {
     let rollback = |flags| {
         run_json(
             &member,
-            &format!("rollback /a/ --to-revision 6 --yes {flags}"),
+            &format!("rollback /a/ --to-revision 6 --with-leases --yes {flags}"),
         )
     };
 
@@ -85,7 +85,7 @@ fn goes_on_after_keys_that_are_refused(binary: &Binary) {
     assert!(left(&report)[0].contains("too large for this client; add --max-request-bytes"));
     let undo = report["undo"].as_str().unwrap();
     assert!(
-        undo.ends_with("--user 'root' --max-request-bytes 10000"),
+        undo.contains("--user 'root' --max-request-bytes 10000"),
         "{undo}"
     );
     let keys = run_json(&member, "get --prefix /a/ --user app:a").1;

@@ -1,0 +1,302 @@
+//! The rules for objects of Kubernetes.
+use quorate_kubernetes::Encoding;
+use quorate_undo::{Decision, Reason, Warning};
+
+use crate::memory::{Fault, Memory};
+use crate::run::{Told, Undo};
+
+const MARK: &str = r#","deletionTimestamp":"t""#;
+const DEFINITION: &str = "apiextensions.k8s.io/customresourcedefinitions/widgets.a.io";
+
+/// The store of an API server. Paths are keys without `/registry/`, and the path of an object is also its UID.
+#[derive(Default)]
+struct Cluster {
+    memory: Memory,
+    undo: Undo,
+}
+
+fn key(path: &str) -> String {
+    format!("/registry/{path}")
+}
+
+fn controlled_by(owner: &str) -> String {
+    format!(r#","ownerReferences":[{{"uid":"{owner}","controller":true}}]"#)
+}
+
+fn decision<'a>(told: &'a Told, path: &str) -> &'a Decision {
+    &told.preview[key(path).as_bytes()]
+}
+
+impl Cluster {
+    fn put_value(&self, path: &str, value: &str) {
+        self.memory
+            .data
+            .borrow_mut()
+            .put(&key(path), value.to_owned(), 0);
+    }
+
+    /// Writes an object with further fields in its metadata, and after that. Each field begins with a comma.
+    fn put(&self, path: &str, metadata: &str, fields: &str) {
+        self.put_value(
+            path,
+            &format!(r#"{{"metadata":{{"uid":"{path}"{metadata}}}{fields}}}"#),
+        );
+    }
+
+    fn delete(&self, path: &str) {
+        self.memory.data.borrow_mut().delete(&key(path));
+    }
+
+    fn begin_mistake(&mut self) {
+        self.undo.options.target = self.memory.data.borrow().revision;
+    }
+
+    /// Deletes objects as the mistake.
+    fn delete_by_mistake(&mut self, paths: &[&str]) {
+        self.begin_mistake();
+        self.undo.only_deleted = true;
+        for path in paths {
+            self.delete(path);
+        }
+        self.undo.until = Some(self.memory.data.borrow().revision);
+    }
+
+    fn undo(&self) -> Told {
+        self.undo.run(&self.memory)
+    }
+
+    /// Returns the paths that undos have written, in their order.
+    fn written(&self) -> Vec<String> {
+        let data = self.memory.data.borrow();
+        let keys = data
+            .undone
+            .iter()
+            .map(|change| String::from_utf8_lossy(&change.kv.key));
+        keys.map(|key| key.replace("/registry/", "")).collect()
+    }
+
+    fn value(&self, path: &str) -> String {
+        let data = self.memory.data.borrow();
+        String::from_utf8_lossy(&data.keys[key(path).as_bytes()].value).into_owned()
+    }
+}
+
+#[test]
+fn owners_come_first_and_a_missing_namespace_last_without_derived_objects() {
+    let mut cluster = Cluster::default();
+    let order = [
+        "serviceaccounts/n/a",
+        "statefulsets/n/s",
+        "controllerrevisions/n/r",
+        "configmaps/n/c",
+        "secrets/n/s",
+        "namespaces/n",
+    ];
+    let derived = ["pods/n/p", "leases/n/l", "configmaps/n/kube-root-ca.crt"];
+    for path in order.iter().chain(&derived) {
+        cluster.put(path, "", "");
+    }
+    cluster.put(order[2], &controlled_by(order[1]), "");
+    cluster.put(order[3], &controlled_by(order[2]), "");
+    cluster.put("pods/n/p", &controlled_by(order[1]), "");
+    cluster.put_value("secrets/n/s", "k8s:enc:aesgcm:v1:k:a");
+    cluster.put_value("secrets/other/s", "k8s:enc:aesgcm:v1:k:b");
+    cluster.delete_by_mistake(&[&order[..], &derived].concat());
+    let told = cluster.undo();
+    assert_eq!(cluster.written(), order);
+    for path in derived {
+        assert_eq!(decision(&told, path), &Decision::SkipDerived);
+    }
+    assert_eq!(told.warnings, [].into());
+}
+
+#[test]
+fn object_comes_back_without_the_reactions_of_controllers() {
+    let mut cluster = Cluster::default();
+    cluster.put("namespaces/n", "", "");
+    cluster.put("jobs/n/j", "", "");
+    cluster.put_value("secrets/n/stuck", "k8s:enc:aesgcm:v1:k:intact");
+    cluster.begin_mistake();
+    cluster.undo.only_deleted = true;
+    cluster.put("namespaces/n", MARK, "");
+    cluster.put(
+        "jobs/n/j",
+        "",
+        r#","spec":{},"status":{"conditions":[{"type":"Failed","status":"True"}]}"#,
+    );
+    cluster.delete("jobs/n/j");
+    cluster.put_value("secrets/n/stuck", "k8s:enc:aesgcm:v1:k:marked");
+    let told = cluster.undo();
+    assert!(!cluster.value("jobs/n/j").contains("Failed"));
+    assert!(!cluster.value("namespaces/n").contains("deletionTimestamp"));
+    assert!(cluster.value("secrets/n/stuck").ends_with("intact"));
+    let job = key("jobs/n/j");
+    assert_eq!(
+        told.warnings,
+        [Warning::Rewound(1, job.clone()), Warning::JobRuns(job)].into()
+    );
+}
+
+#[test]
+fn object_needs_a_current_one_with_its_encoding() {
+    let old_key = Encoding::Encrypted("aesgcm:v1:old".to_owned());
+    for (old, encoding, current) in [
+        (
+            "k8s:enc:aesgcm:v1:old:a",
+            &old_key,
+            Some("k8s:enc:aesgcm:v1:new:b"),
+        ),
+        ("k8s:enc:aesgcm:v1:old:a", &old_key, None),
+        (
+            "k8s\0plain",
+            &Encoding::Plain,
+            Some("k8s:enc:aesgcm:v1:new:b"),
+        ),
+    ] {
+        let mut cluster = Cluster::default();
+        cluster.put_value("secrets/n/s", old);
+        for name in 0..5 {
+            current.inspect(|value| cluster.put_value(&format!("secrets/other/{name}"), value));
+        }
+        cluster.delete_by_mistake(&["secrets/n/s"]);
+        let reason = Reason::UnknownEncoding(encoding.clone());
+        assert_eq!(
+            decision(&cluster.undo(), "secrets/n/s"),
+            &Decision::Leave(reason)
+        );
+        cluster.put_value("secrets/other/last", old);
+        assert_eq!(decision(&cluster.undo(), "secrets/n/s"), &Decision::Create);
+
+        cluster.delete("secrets/other/last");
+        cluster.delete("secrets/n/s");
+        cluster.undo.options.allows_unreadable = true;
+        assert_eq!(decision(&cluster.undo(), "secrets/n/s"), &Decision::Create);
+    }
+}
+
+#[test]
+fn custom_object_needs_its_version() {
+    let mut cluster = Cluster::default();
+    cluster.put(DEFINITION, "", r#","spec":{"versions":[{"name":"v2"}]}"#);
+    cluster.put("a.io/widgets/n/old", "", r#","apiVersion":"a.io/v1""#);
+    cluster.put("a.io/widgets/n/new", "", r#","apiVersion":"a.io/v2""#);
+    cluster.put("configmaps/n/c", &controlled_by("a.io/widgets/n/old"), "");
+    cluster.delete_by_mistake(&[
+        DEFINITION,
+        "a.io/widgets/n/old",
+        "a.io/widgets/n/new",
+        "configmaps/n/c",
+    ]);
+    let told = cluster.undo();
+    assert_eq!(cluster.written(), [DEFINITION, "a.io/widgets/n/new"]);
+    let reason = Reason::UnknownVersion("v1".to_owned());
+    assert_eq!(
+        decision(&told, "a.io/widgets/n/old"),
+        &Decision::Leave(reason)
+    );
+    assert_eq!(
+        decision(&told, "configmaps/n/c"),
+        &Decision::Leave(Reason::OwnerIsLeft)
+    );
+}
+
+#[test]
+fn object_does_not_take_an_address_or_a_volume_from_another() {
+    let claim = "persistentvolumeclaims/n/c";
+    let wants_volume = r#","spec":{"volumeName":"v"}"#;
+    let ranges = r#","spec":{"podCIDRs":["10.0.0.0/24"]}"#;
+    for (path, fields, other, metadata, other_fields) in [
+        ("minions/a", ranges, "minions/b", "", ranges),
+        (
+            "services/specs/n/a",
+            r#","spec":{"healthCheckNodePort":30001}"#,
+            "services/specs/n/b",
+            "",
+            r#","spec":{"ports":[{"nodePort":30001}]}"#,
+        ),
+        (
+            claim,
+            wants_volume,
+            "persistentvolumes/v",
+            "",
+            r#","spec":{"claimRef":{"uid":"other"}}"#,
+        ),
+        (claim, wants_volume, "persistentvolumes/v", MARK, ""),
+    ] {
+        let mut cluster = Cluster::default();
+        cluster.put(path, "", fields);
+        cluster.delete_by_mistake(&[path]);
+        cluster.put(other, metadata, other_fields);
+        assert!(cluster.undo().is_left(&key(path).into()), "{path}");
+        cluster.put(other, "", "");
+        assert_eq!(decision(&cluster.undo(), path), &Decision::Create);
+    }
+}
+
+#[test]
+fn displaced_object_comes_back_once_the_other_one_is_deleted() {
+    let mut cluster = Cluster::default();
+    cluster.put("deployments/n/d", "", "");
+    cluster.put("replicasets/n/r", &controlled_by("deployments/n/d"), "");
+    cluster.delete_by_mistake(&["deployments/n/d", "replicasets/n/r"]);
+    cluster.put_value("deployments/n/d", r#"{"metadata":{"uid":"copy"}}"#);
+    let told = cluster.undo();
+    assert_eq!(
+        decision(&told, "deployments/n/d"),
+        &Decision::Leave(Reason::Displaced)
+    );
+    assert_eq!(decision(&told, "replicasets/n/r"), &Decision::SkipDerived);
+    cluster.delete("deployments/n/d");
+    cluster.undo();
+    assert_eq!(cluster.written(), ["deployments/n/d", "replicasets/n/r"]);
+}
+
+#[test]
+fn nothing_is_deleted_past_its_finalizers() {
+    let mut cluster = Cluster::default();
+    cluster.begin_mistake();
+    cluster.put("persistentvolumeclaims/n/c", r#","finalizers":["f"]"#, "");
+    cluster.put("namespaces/n", "", "");
+    cluster.put_value("secrets/n/s", "k8s:enc:aesgcm:v1:k:a");
+    cluster.put("configmaps/n/c", "", "");
+    let told = cluster.undo();
+    assert_eq!(cluster.written(), ["configmaps/n/c"]);
+    let is_left = |decision: &&Decision| **decision == Decision::Leave(Reason::HasFinalizers);
+    assert_eq!(told.preview.values().filter(is_left).count(), 3);
+}
+
+#[test]
+fn dependent_that_is_collected_again_is_left() {
+    let mut cluster = Cluster::default();
+    for path in ["configmaps/n/a", "configmaps/n/b"] {
+        cluster.put(path, &controlled_by("missing"), "");
+    }
+    cluster.delete_by_mistake(&["configmaps/n/a", "configmaps/n/b"]);
+    cluster.memory.hook.replace(Some(Box::new(|data| {
+        data.delete(&key("configmaps/n/a"));
+        Fault::None
+    })));
+    let left = (
+        key("configmaps/n/a").into(),
+        Decision::Leave(Reason::DeletedAgain),
+    );
+    assert_eq!(cluster.undo().revised, [left].into());
+}
+
+#[test]
+fn new_default_account_replaces_only_an_empty_one() {
+    let path = "serviceaccounts/n/default";
+    for (fields, expected) in [
+        ("", Decision::SkipDerived),
+        (
+            r#","imagePullSecrets":[{"name":"s"}]"#,
+            Decision::Leave(Reason::Displaced),
+        ),
+    ] {
+        let mut cluster = Cluster::default();
+        cluster.put(path, "", fields);
+        cluster.delete_by_mistake(&[path]);
+        cluster.put_value(path, r#"{"metadata":{"uid":"new"}}"#);
+        assert_eq!(decision(&cluster.undo(), path), &expected);
+    }
+}

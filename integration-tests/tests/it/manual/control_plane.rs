@@ -10,7 +10,8 @@ use super::site::Site;
 const API_SERVER: &str = "kube-apiserver --bind-address 127.0.0.1 --advertise-address 127.0.0.1 --endpoint-reconciler-type none \
     --secure-port $API_PORT --cert-dir pki --token-auth-file tokens.csv --service-cluster-ip-range 10.96.0.0/16 \
     --service-account-issuer https://kubernetes.default.svc --service-account-key-file sa.key --service-account-signing-key-file sa.key \
-    --encryption-provider-config encryption.json --etcd-servers $ETCDCTL_ENDPOINTS --etcd-prefix $ETCD_PREFIX";
+    --encryption-provider-config encryption.json --etcd-servers $ETCDCTL_ENDPOINTS --etcd-prefix $ETCD_PREFIX \
+    --authorization-mode RBAC";
 const CONTROLLER_MANAGER: &str = "kube-controller-manager --kubeconfig $KUBECONFIG --secure-port 0 --leader-elect=false \
     --kube-api-qps 200 --flex-volume-plugin-dir plugins";
 
@@ -43,6 +44,13 @@ impl ControlPlane {
         );
         site.wait_for("default", &"kubectl get serviceaccount default".into());
         Self([api_server, controllers])
+    }
+
+    /// Ends both processes, and waits until a new API server is ready. That needs all objects to be readable.
+    pub(super) fn restart_api_server(self, site: &mut Site) {
+        drop(self);
+        let _api_server = site.spawn("kube-apiserver", &API_SERVER.into(), "api.log");
+        site.wait_for("ok", &"kubectl get --raw /readyz".into());
     }
 
     #[track_caller]

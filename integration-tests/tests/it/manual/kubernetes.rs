@@ -19,6 +19,10 @@ const PAGE: &str = include_str!("../../../../docs/operate/undo-kubernetes.md");
 const SETTLING: Duration = Duration::from_secs(60);
 const SHORT_SETTLING: Duration = Duration::from_secs(15);
 const PODS: usize = 22;
+const USERS: usize = 200;
+/// Objects that controllers create again, and those that they may replace in a namespace that exists.
+const DERIVED: [&str; 2] = ["Pod", "ConfigMap kube-root-ca.crt"];
+const REPLACED: [&str; 3] = [DERIVED[0], DERIVED[1], "ReplicaSet"];
 
 /// Returns the UID and the content of each object in the namespace, by its kind and name.
 fn objects(site: &Site) -> BTreeMap<String, Value> {
@@ -79,11 +83,16 @@ fn follow_page(site: &mut Site, prefix: &str) {
     site.sh("kubectl create namespace shop; kubectl -n shop create -f shop.yaml");
     let count_pods = "kubectl -n shop get pods -o name | wc -l".into();
     site.wait_for(&PODS.to_string(), &count_pods);
-    let mut expected = objects(site);
+    let expected = objects(site);
+    site.set("USERS", &USERS.to_string());
+    site.sh(r#"for n in $(seq $USERS); do
+            echo '{"apiVersion":"rbac.authorization.k8s.io/v1","kind":"RoleBinding","metadata":{"name":"u'$n'"},
+                "roleRef":{"kind":"ClusterRole","name":"view"},"subjects":[{"kind":"User","name":"u'$n'"}]}'
+        done | kubectl -n shop create --validate=false -f -"#);
 
     site.sh("kubectl delete namespace shop --timeout 120s");
     compact(site);
-    site.sh("kubectl create configmap later; kubectl create service clusterip later --tcp 80 --clusterip 10.96.0.77");
+    site.sh("kubectl create configmap later; kubectl create secret generic later");
     let events = site.sh("quoratectl events --endpoints ${SHADOW:-$ETCDCTL_ENDPOINTS}");
     assert_eq!(events.matches("  deletion  ").count(), 1, "{events}");
     let command = site.run(&history);
@@ -91,14 +100,13 @@ fn follow_page(site: &mut Site, prefix: &str) {
     let pods = format!("{PODS}  {prefix}/pods/shop/*");
     assert_has(&events, &[command.lines().next().unwrap(), &pods]);
     let output = site.run(&undo);
-    assert_has(
-        &output,
-        &["the volume deleted-volume", "10.96.0.77 now belongs to"],
-    );
-    expected.remove("Service fixed").unwrap();
+    assert_has(&output, &["the volume deleted-volume"]);
     thread::sleep(SETTLING);
-    assert_objects(site, &expected, &[]);
-    site.sh("kubectl get configmap later; kubectl get service later; kubectl -n shop create role probe --verb get --resource pods");
+    assert_objects(site, &expected, &DERIVED);
+    assert_users_are_authorized(site);
+    site.sh(
+        "kubectl get configmap later; kubectl -n shop create role probe --verb get --resource pods",
+    );
 
     site.sh("kubectl -n shop delete deployment web --cascade=foreground");
     compact(site);
@@ -111,16 +119,39 @@ fn follow_page(site: &mut Site, prefix: &str) {
     let output = site.run(&versions);
     paste_last_command(site, &output);
     thread::sleep(SHORT_SETTLING);
-    assert_objects(site, &expected, &["Pod"]);
+    assert_objects(site, &expected, &REPLACED);
 
     // The controller creates a ReplicaSet with the same name.
     site.sh("kubectl -n shop delete replicaset --all; sleep 5");
     let output = site.run(&history);
     paste_last_command(site, &output);
     thread::sleep(SHORT_SETTLING);
-    assert_objects(site, &expected, &["Pod", "ReplicaSet"]);
+    assert_objects(site, &expected, &REPLACED);
     undo_running_deletion(site, &undo);
+    refuse_taken_address(site);
     plane.assert_running();
+    plane.restart_api_server(site);
+}
+
+/// Checks what the API server believes, and that a watcher that resumes after any binding gets all others.
+fn assert_users_are_authorized(site: &Site) {
+    let revisions = "kubectl -n shop get rolebindings -o custom-columns=:metadata.resourceVersion --no-headers | sort -u | wc -l";
+    assert_eq!(site.sh(revisions).trim(), USERS.to_string());
+    let reviews = site.sh(r#"for n in $(seq $USERS); do
+            echo '{"apiVersion":"authorization.k8s.io/v1","kind":"SubjectAccessReview",
+                "spec":{"user":"u'$n'","resourceAttributes":{"namespace":"shop","verb":"list","resource":"pods"}}}'
+        done | kubectl create --validate=false -f - -o jsonpath='{.status.allowed} '"#);
+    assert_eq!(reviews.matches("true").count(), USERS, "{reviews}");
+}
+
+fn refuse_taken_address(site: &mut Site) {
+    site.set_from(
+        "BEFORE",
+        r#"quoratectl get x -w fields | sed -n 's/"Revision" : //p'"#,
+    );
+    site.sh("kubectl -n shop delete service fixed; kubectl create service clusterip later --tcp 80 --clusterip 10.96.0.77");
+    let undo = "! quoratectl undo --namespace shop --etcd-prefix $ETCD_PREFIX --only-deleted --to-revision $BEFORE --yes";
+    assert_has(&site.sh(undo), &["10.96.0.77 now belongs to"]);
 }
 
 /// Undoes the deletion of the namespace while its controller is at work.

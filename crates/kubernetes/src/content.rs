@@ -35,6 +35,14 @@ impl Content {
     }
 }
 
+/// Returns true if stored Endpoints have a label or an annotation of their controller. Those of a Service without a selector lack them.
+pub fn is_of_endpoints_controller(value: &[u8]) -> bool {
+    let metadata = &fields(value)["metadata"];
+    let maps = ["labels", "annotations"].map(|name| metadata[name].as_object());
+    let mut names = maps.into_iter().flatten().flat_map(Map::keys);
+    names.any(|name| name.starts_with("endpoints.kubernetes.io/"))
+}
+
 /// Returns the fields of a stored object, or null if it cannot be read.
 pub(crate) fn fields(value: &[u8]) -> Value {
     let decode = || {

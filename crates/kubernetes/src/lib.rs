@@ -27,9 +27,9 @@ mod time;
 mod wire;
 mod yaml;
 
-pub use content::Content;
+pub use content::{Content, is_of_endpoints_controller};
 pub use encoding::Encoding;
 pub use identity::{Identity, is_terminating};
 pub use keys::{Container, ObjectKey, Registry};
-pub use needs::{Effect, Need, claim_of_volume, versions_of_definition};
+pub use needs::{Effect, Need, Volume, versions_of_definition};
 pub use object::{Decoded, Secrets, View, decode, decode_as, decode_at, decode_within};

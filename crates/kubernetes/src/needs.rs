@@ -94,11 +94,34 @@ impl Registry {
     }
 }
 
-/// Returns the UID of the claim to which a stored volume is bound or for which it is reserved. It is empty in a reservation by name.
-pub fn claim_of_volume(value: &[u8]) -> Option<String> {
-    let volume = fields(value);
-    let claim = volume["spec"].get("claimRef")?;
-    Some(claim["uid"].as_str().unwrap_or_default().to_owned())
+/// A stored PersistentVolume.
+#[derive(Debug)]
+pub struct Volume(Value);
+
+impl Volume {
+    /// Reads a stored volume.
+    pub fn of(value: &[u8]) -> Self {
+        Self(fields(value))
+    }
+
+    /// Returns true if it is not being deleted, and is neither bound to nor reserved for another claim than this stored one.
+    pub fn is_available_to(&self, claim: &[u8]) -> bool {
+        let own = &fields(claim)["metadata"];
+        let holder = &self.0["spec"]["claimRef"];
+        let fits = |name: &str| {
+            holder[name]
+                .as_str()
+                .is_none_or(|text| text.is_empty() || own[name] == text)
+        };
+        self.0["metadata"]["deletionTimestamp"].is_null()
+            && ["uid", "namespace", "name"].into_iter().all(fits)
+    }
+
+    /// Returns true if its provisioner may be erasing it.
+    pub fn may_be_erased(&self) -> bool {
+        self.0["spec"]["persistentVolumeReclaimPolicy"] == "Delete"
+            && self.0["status"]["phase"] == "Released"
+    }
 }
 
 /// Returns the names of the versions of a stored definition.

@@ -24,9 +24,12 @@ const CONTROLLER_PAUSE: Duration = Duration::from_secs(1);
 /// Time in which the garbage collector deletes an object that it takes for an orphan.
 const COLLECTION_TIME: Duration = Duration::from_secs(3);
 
+/// Most times that such an object is written again. Its owner may really be missing.
+const REWRITES_MAX: usize = 2;
+
 /// Learns of the results while a plan is applied.
 pub trait Observer {
-    /// Takes note that a number of keys were written. The revision is 0 if it is unknown.
+    /// Takes note that a number of further keys were written. The revision is 0 if it is unknown.
     fn written(&mut self, keys: usize, revision: i64);
 
     /// Takes note that a key of the plan is not as planned, with the decision that replaces the earlier one.
@@ -77,12 +80,24 @@ pub async fn apply<S: Store>(
             }
         }
     }
-    if !endangered.is_empty() {
-        store.pause(COLLECTION_TIME).await;
-    }
-    for object in endangered {
-        if !has_stayed(store, object).await? {
-            observer.revised(&object.key, &Decision::Leave(Reason::DeletedAgain));
+    // The garbage collector may see a dependent before its owner, and then remembers that the owner was deleted.
+    for rewrites in 0..=REWRITES_MAX {
+        if !endangered.is_empty() {
+            store.pause(COLLECTION_TIME).await;
+        }
+        for object in std::mem::take(&mut endangered) {
+            if has_stayed(store, object).await? {
+                continue;
+            }
+            let change = plan.file.read_at(object.position)?;
+            if rewrites < REWRITES_MAX
+                && let Ok(revision) = write_one(store, &change).await?
+            {
+                observer.written(0, revision);
+                endangered.push(object);
+            } else {
+                observer.revised(&object.key, &Decision::Leave(Reason::DeletedAgain));
+            }
         }
     }
     Ok(())

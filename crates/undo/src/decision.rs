@@ -42,6 +42,11 @@ pub enum Reason {
         "another object has its name; to get the old one, delete that with kubectl, and rerun the command"
     )]
     Displaced,
+    /// The UID of an encrypted object cannot be read, and its key was created again. An earlier undo does that too.
+    #[error(
+        "it exists with another value, and may be another object; if you want the old value instead, delete it with kubectl, and rerun the command"
+    )]
+    MayBeDisplaced,
     /// The garbage collector would delete it.
     #[error("its owner does not come back; bring that back first")]
     OwnerIsLeft,
@@ -105,11 +110,14 @@ pub enum Warning {
         "{0} may already have been marked for deletion, which cannot be seen in its value; its previous version is at revision {1}"
     )]
     MayBeTerminating(String, i64),
-    /// The number of objects that were changed between the target and their deletion, and the key of the first.
+    /// The key of a claim, and the name of its volume.
+    #[error("the volume {1} of {0} was released, and its provisioner may be erasing it")]
+    ReleasedVolume(String, String),
+    /// The key of an object that was changed between the target and its deletion.
     #[error(
-        "objects that come back without the changes between that revision and their deletion: {0}, such as {1}"
+        "{0} comes back without the changes between that revision and its deletion; `quoratectl history` shows them"
     )]
-    Rewound(u64, String),
+    Rewound(String),
     /// The key of a Service.
     #[error("{0} gets a new load balancer, which may have another address")]
     LoadBalancer(String),

@@ -1,7 +1,7 @@
 //! The mistake as a set of deletions: those after a target revision.
 //!
-//! A key comes back as it was just before its last deletion. An object of Kubernetes that existed at the target comes back as it was
-//! then, because controllers dismantle an object before they delete it.
+//! A key comes back as it was just before its last deletion. Controllers dismantle an object of Kubernetes before they delete it. So
+//! that comes back as it was at the target, unless a user has changed it since, outside a deletion of its namespace or definition.
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
@@ -11,7 +11,7 @@ use quorate_kubernetes::{Container, Content, Encoding, Registry, is_terminating}
 use quorate_proto::mvccpb::KeyValue;
 
 use crate::change_file::{Change, ChangeFile};
-use crate::difference::{Later, is_back, is_gone, is_opaque};
+use crate::difference::{Later, is_back, is_displaced, is_gone, is_opaque};
 use crate::{Difference, FileError, TemporaryFile};
 
 /// Most deletions of a key that are undone after a deletion was stopped. A controller that deletes it more often has a reason.
@@ -144,9 +144,14 @@ impl DeletedKeys {
         let (old, is_rewound) = match (at_target, last) {
             (Some(old), Some(last)) if Encoding::of(&old.value).is_some() => {
                 let content = Content::of(&old.value);
-                let is_same = content.is_some() && content == Content::of(&last.value);
-                let is_rewound = old.value != last.value && !is_same;
-                (old, is_rewound)
+                let is_same = old.value == last.value
+                    || (content.is_some() && content == Content::of(&last.value));
+                // The last version of an opaque object may be the one that marks it as terminating.
+                let is_reaction = !is_displaced(&old, &last) && (is_same || is_opaque(&old));
+                match is_reaction || self.is_in_deleted_container(&key) {
+                    true => (old, !is_same),
+                    false => (last, false),
+                }
             }
             (_, Some(old)) | (Some(old), None) => (old, false),
             (None, None) => return Ok(None),
@@ -177,6 +182,17 @@ impl DeletedKeys {
         }))
     }
 
+    /// Returns true if the namespace or the definition of an object is among the deleted keys.
+    fn is_in_deleted_container(&self, key: &[u8]) -> bool {
+        let object = self.registry.parse(key).into_iter();
+        let mut containers =
+            object.flat_map(|object| object.namespace().into_iter().chain(object.definition()));
+        containers.any(|container| {
+            self.keys
+                .contains_key(self.registry.key_of(&container).as_bytes())
+        })
+    }
+
     /// Compares a key that shows no deletion. An opaque object cannot show its mark, so its change counts as one if its namespace or
     /// definition was being deleted.
     fn compare_unmarked(
@@ -185,18 +201,12 @@ impl DeletedKeys {
         old: Option<KeyValue>,
         now: Option<KeyValue>,
     ) -> Option<Difference> {
-        let object = self.registry.parse(&key)?;
-        let mut containers = object.namespace().into_iter().chain(object.definition());
-        let is_deleted = |container| {
-            self.keys
-                .contains_key(self.registry.key_of(&container).as_bytes())
-        };
         let may_be_marked = self.stopped.is_none()
             && old.as_ref().is_some_and(is_opaque)
             && now
                 .as_ref()
                 .is_some_and(|now| now.mod_revision <= self.until)
-            && containers.any(is_deleted);
+            && self.is_in_deleted_container(&key);
         Difference::new(key, old, now, Later::Untouched).filter(|_| may_be_marked)
     }
 }

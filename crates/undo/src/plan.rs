@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_insight::text::escape;
 use quorate_kubernetes::{Container, Encoding, Registry, is_terminating};
 
+use self::keys::Origin;
 use self::objects::Checker;
 pub(crate) use self::objects::Object;
 pub(crate) use self::order::order;
@@ -45,7 +46,7 @@ pub struct Planner<'a, S> {
     store: &'a S,
     options: &'a Options,
     plan: Plan,
-    /// Whether each lease exists.
+    /// For each lease, true if it exists.
     leases: BTreeMap<i64, bool>,
     /// UIDs of the objects that do not come back.
     left_uids: BTreeSet<String>,
@@ -88,7 +89,9 @@ impl<'a, S: Store> Planner<'a, S> {
         {
             return Ok(());
         }
-        let mut decision = keys::decide(self.options, &difference);
+        // The key of a namespace comes before those of its pods.
+        let origin = Origin::of(registry, difference.either(), &self.plan.stopped);
+        let mut decision = keys::decide(self.options, &difference, origin);
         let lease = difference.old.as_ref().map_or(0, |old| old.lease);
         if matches!(decision, Decision::Create | Decision::Change) && !self.has_lease(lease).await?
         {
@@ -125,7 +128,7 @@ impl<'a, S: Store> Planner<'a, S> {
                 .stopped
                 .extend(key.and_then(|key| key.as_container()));
         }
-        let object = Object::new(registry, &difference, decision, position);
+        let object = Object::new(registry, &difference, decision, origin, position);
         self.plan.objects.push(object);
         Ok(())
     }
@@ -145,14 +148,12 @@ impl<'a, S: Store> Planner<'a, S> {
             list(&object.key, &object.decision);
         }
         plan.objects.retain(Object::is_written);
-        let rewound = Vec::from_iter(
-            plan.objects
-                .iter()
-                .filter(|object| object.is_rewound && !object.is_substitutable),
-        );
-        if let Some(first) = rewound.first() {
-            let warning = Warning::Rewound(rewound.len() as u64, escape(&first.key));
-            plan.warnings.insert(warning);
+        for object in plan
+            .objects
+            .iter()
+            .filter(|object| object.is_rewound && !object.is_substitutable)
+        {
+            plan.warnings.insert(Warning::Rewound(escape(&object.key)));
         }
         if self.young_keys > 0 {
             let warning = Warning::YoungKeys(self.young_keys, self.options.target);

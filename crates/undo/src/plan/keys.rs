@@ -7,7 +7,7 @@
 //! | belongs to another object of Kubernetes now | left |
 //! | was changed after the mistake | left |
 //! | would be deleted past its finalizers | left |
-use quorate_kubernetes::{Content, Identity, ObjectKey, Registry};
+use quorate_kubernetes::{Container, Content, Identity, Registry, is_of_endpoints_controller};
 use quorate_proto::mvccpb::KeyValue;
 
 use crate::difference::{Later, is_displaced, is_opaque};
@@ -25,31 +25,38 @@ pub(super) enum Origin {
 }
 
 impl Origin {
-    pub(super) fn of(registry: &Registry, kv: &KeyValue) -> Self {
-        let Some(ObjectKey { resource, name, .. }) = registry.parse(&kv.key) else {
+    /// Returns the origin of an object. `stopped` has the namespaces whose running deletion the undo stops.
+    pub(super) fn of(registry: &Registry, kv: &KeyValue, stopped: &[Container]) -> Self {
+        let Some(key) = registry.parse(&kv.key) else {
             return Self::Data;
         };
         let Some(identity) = Identity::of(&kv.value) else {
             return Self::Data;
         };
         let is_empty = || Content::of(&kv.value).is_some_and(|content| content.is_empty());
-        match (resource, name) {
+        let is_stopped = key
+            .namespace()
+            .is_some_and(|namespace| stopped.contains(&namespace));
+        match (key.resource, key.name) {
+            // The controller has tried to replace the pod while that was forbidden, and now waits to see one.
+            ("pods", _) if identity.has_controller && is_stopped => Self::Substitutable,
             ("leases", _) | ("configmaps", "kube-root-ca.crt") => Self::Derived,
             ("pods" | "endpointslices", _) if identity.has_controller => Self::Derived,
             ("replicasets" | "controllerrevisions", _) if identity.has_controller => {
                 Self::Substitutable
             }
             ("serviceaccounts", "default") if is_empty() => Self::Substitutable,
-            ("services/endpoints", _) => Self::Substitutable,
+            ("services/endpoints", _) if is_of_endpoints_controller(&kv.value) => {
+                Self::Substitutable
+            }
             _ => Self::Data,
         }
     }
 }
 
-pub(super) fn decide(options: &Options, difference: &Difference) -> Decision {
+pub(super) fn decide(options: &Options, difference: &Difference, origin: Origin) -> Decision {
     let old = difference.old.as_ref();
     let now = difference.now.as_ref();
-    let origin = Origin::of(&options.registry, difference.either());
     if origin == Origin::Derived {
         return Decision::SkipDerived;
     }
@@ -63,11 +70,19 @@ pub(super) fn decide(options: &Options, difference: &Difference) -> Decision {
             _ => Decision::SkipLeased,
         };
     }
+    // Other programs store JSON with a UID too.
+    let may_be_object = options.registry.parse(&difference.key).is_some()
+        || !difference.either().value.starts_with(b"{");
     let reason = match (old, now) {
-        (Some(old), Some(now)) if is_displaced(old, now) => Reason::Displaced,
+        (Some(old), Some(now)) if is_opaque(old) && is_displaced(old, now) => {
+            Reason::MayBeDisplaced
+        }
+        (Some(old), Some(now)) if may_be_object && is_displaced(old, now) => Reason::Displaced,
         _ if difference.later == Later::Changed => Reason::ChangedLater,
         _ if difference.later == Later::DeletedAgain => Reason::DeletedAgain,
-        (None, Some(now)) if may_have_finalizers(&options.registry, now) => Reason::HasFinalizers,
+        (None, Some(now)) if may_be_object && may_have_finalizers(&options.registry, now) => {
+            Reason::HasFinalizers
+        }
         (None, _) => return Decision::Delete,
         (Some(_), Some(_)) => return Decision::Change,
         (Some(_), None) => return Decision::Create,

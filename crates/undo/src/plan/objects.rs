@@ -12,8 +12,7 @@ use bytes::Bytes;
 use quorate_insight::selection::Selection;
 use quorate_insight::text::{escape, escape_start};
 use quorate_kubernetes::{
-    Container, Effect, Encoding, Identity, Need, Registry, claim_of_volume, is_terminating,
-    versions_of_definition,
+    Container, Effect, Encoding, Identity, Need, Registry, Volume, versions_of_definition,
 };
 use quorate_proto::mvccpb::KeyValue;
 
@@ -35,11 +34,21 @@ pub(crate) struct Object {
     pub(crate) decision: Decision,
     /// True if it does not matter whether it or a controller's substitute exists in the end.
     pub(crate) is_substitutable: bool,
-    /// True if other objects need it, although it does not own them.
-    pub(super) is_precondition: bool,
-    /// True for a namespace that does not exist now.
-    pub(super) is_missing_namespace: bool,
+    pub(super) role: Role,
+    pub(super) namespace: Option<Container>,
     pub(super) is_rewound: bool,
+}
+
+/// The part that an object plays in the order of the writes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    /// The token controller deletes the Secrets of a missing account.
+    Account,
+    /// A definition, or a namespace that exists.
+    Container,
+    MissingNamespace(Container),
+    Pod,
+    Other,
 }
 
 impl Object {
@@ -47,21 +56,30 @@ impl Object {
         registry: &Registry,
         difference: &Difference,
         decision: Decision,
+        origin: Origin,
         position: u64,
     ) -> Self {
         let key = registry.parse(&difference.key);
-        let container = key.and_then(|key| key.as_container());
-        // The token controller deletes the Secrets of a missing account.
-        let is_account = key.is_some_and(|key| key.resource == "serviceaccounts");
-        let is_namespace = matches!(container, Some(Container::Namespace(_)));
+        let role = match (
+            key.and_then(|key| key.as_container()),
+            key.map(|key| key.resource),
+        ) {
+            (Some(namespace @ Container::Namespace(_)), _) if decision == Decision::Create => {
+                Role::MissingNamespace(namespace)
+            }
+            (Some(_), _) => Role::Container,
+            (None, Some("serviceaccounts")) => Role::Account,
+            (None, Some("pods")) => Role::Pod,
+            (None, _) => Role::Other,
+        };
         Self {
             // A copy of the key lets go of the response that it came in.
             key: Bytes::copy_from_slice(&difference.key),
             position,
             identity: Identity::of(&difference.either().value),
-            is_substitutable: Origin::of(registry, difference.either()) == Origin::Substitutable,
-            is_precondition: container.is_some() || is_account,
-            is_missing_namespace: is_namespace && decision == Decision::Create,
+            is_substitutable: origin == Origin::Substitutable,
+            role,
+            namespace: key.and_then(|key| key.namespace()),
             is_rewound: difference.is_rewound,
             decision,
         }
@@ -94,7 +112,7 @@ pub(super) struct Checker<'a, S> {
     store: &'a S,
     options: &'a Options,
     plan: &'a mut Plan,
-    /// Whether the API server is known to read an encoding of the resource with this prefix.
+    /// For the prefix of a resource and an encoding, true if the API server is known to read that.
     readable: BTreeMap<(String, Encoding), bool>,
     /// For the prefix of a resource, the addresses of its current objects with their keys.
     addresses: BTreeMap<String, BTreeMap<String, Bytes>>,
@@ -126,6 +144,7 @@ impl<'a, S: Store> Checker<'a, S> {
             }
         }
         leave_orphans(&mut self.plan.objects, &mut left_uids);
+        skip_pods_of_created_owners(&mut self.plan.objects);
         for index in 0..self.plan.objects.len() {
             if let Some(old) = self.old_version(index)? {
                 let is_created = self.plan.objects[index].decision == Decision::Create;
@@ -193,7 +212,7 @@ impl<'a, S: Store> Checker<'a, S> {
                 }
                 Need::Volume { name: volume, key } => {
                     if let Lookup::Found(found) = self.future(&key).await?
-                        && !is_available(&found, old)
+                        && !Volume::of(&found.value).is_available_to(&old.value)
                     {
                         return Ok(Some(Reason::VolumeIsTaken(name(&volume))));
                     }
@@ -269,11 +288,15 @@ impl<'a, S: Store> Checker<'a, S> {
                 Need::Volume {
                     name: volume,
                     key: volume_key,
-                } => {
-                    if matches!(self.future(&volume_key).await?, Lookup::Missing) {
-                        warnings.push(Warning::MissingVolume(key.clone(), name(&volume)));
+                } => match self.future(&volume_key).await? {
+                    Lookup::Missing => {
+                        warnings.push(Warning::MissingVolume(key.clone(), name(&volume)))
                     }
-                }
+                    Lookup::Found(found) if Volume::of(&found.value).may_be_erased() => {
+                        warnings.push(Warning::ReleasedVolume(key.clone(), name(&volume)));
+                    }
+                    Lookup::Found(_) | Lookup::Hidden => {}
+                },
                 Need::Version { .. } | Need::Address(_) => {}
             }
         }
@@ -318,11 +341,23 @@ impl<'a, S: Store> Checker<'a, S> {
     }
 }
 
-/// Returns true if a volume can be bound to a claim again.
-fn is_available(volume: &KeyValue, claim: &KeyValue) -> bool {
-    let own_uid = Identity::of(&claim.value).map(|identity| identity.uid);
-    let holder = claim_of_volume(&volume.value).filter(|uid| !uid.is_empty());
-    !is_terminating(&volume.value) && (holder.is_none() || holder == own_uid)
+/// Skips the pods whose controller comes back too, and then creates new ones.
+fn skip_pods_of_created_owners(objects: &mut [Object]) {
+    let created = objects
+        .iter()
+        .filter(|object| object.decision == Decision::Create);
+    let uids = BTreeSet::from_iter(
+        created.filter_map(|object| Some(object.identity.as_ref()?.uid.clone())),
+    );
+    for pod in objects
+        .iter_mut()
+        .filter(|object| object.role == Role::Pod && object.is_substitutable)
+    {
+        let mut owners = pod.identity.iter().flat_map(|identity| &identity.owners);
+        if owners.any(|owner| uids.contains(owner)) {
+            pod.decision = Decision::SkipDerived;
+        }
+    }
 }
 
 /// Leaves each object whose owners are all left, and so on for its own dependents.

@@ -1,58 +1,85 @@
 //! The order in which objects are written while the controllers of Kubernetes run. They get time to see each step.
 //!
-//! 1. Definitions, service accounts, and namespaces that exist.
-//! 2. Owners before their dependents, which the garbage collector would delete otherwise.
-//! 3. Objects whose owners cannot be read.
-//! 4. Missing namespaces. Until then, no controller can create a substitute in them.
-use std::collections::BTreeMap;
+//! | a controller that sees | reacts by | so |
+//! |---|---|---|
+//! | an object without its owner | deleting it | owners come first |
+//! | an owner without its dependents | creating new ones | these follow it at once |
+//!
+//! The API server creates nothing in a missing namespace. So that comes last, and each generation in it gets a step of its own.
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Object;
+use super::objects::Role;
 
 /// Longest chain of owners that is followed. It also ends a cycle.
 const DEPTH_MAX: usize = 16;
 
-/// The indexes of objects that need not wait for each other.
-pub(crate) type Step = Vec<usize>;
-
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Rank {
-    Precondition,
-    /// The length of its longest chain of owners among the objects.
+enum Step {
+    Preconditions,
+    /// The objects outside the missing namespaces.
+    Families,
+    /// The objects in these that have so many owners above them.
     Generation(usize),
-    Opaque,
-    MissingNamespace,
+    MissingNamespaces,
 }
 
-/// Returns the steps that write each of the `objects` once.
-pub(crate) fn order(objects: &[Object]) -> Vec<Step> {
-    let depths = depths(objects);
-    let mut steps = BTreeMap::<Rank, Step>::new();
+/// Returns the steps that write each of the `objects` once, each as the indexes of its objects in their order.
+pub(crate) fn order(objects: &[Object]) -> Vec<Vec<usize>> {
+    let mut missing = BTreeSet::new();
+    let mut indexes = BTreeMap::new();
     for (index, object) in objects.iter().enumerate() {
-        let depth = object
-            .identity
-            .as_ref()
-            .map(|identity| depths[&*identity.uid]);
-        let rank = match depth {
-            _ if object.is_missing_namespace => Rank::MissingNamespace,
-            None | Some(0) if object.is_precondition => Rank::Precondition,
-            Some(depth) => Rank::Generation(depth),
-            None => Rank::Opaque,
-        };
-        steps.entry(rank).or_default().push(index);
-    }
-    steps.into_values().collect()
-}
-
-/// Returns the length of the longest chain of owners for each UID.
-fn depths(objects: &[Object]) -> BTreeMap<&str, usize> {
-    let identities = || objects.iter().filter_map(|object| object.identity.as_ref());
-    let mut depths = BTreeMap::from_iter(identities().map(|identity| (&*identity.uid, 0)));
-    for depth in 0..DEPTH_MAX {
-        let is_at_depth = |owner: &String| depths.get(&**owner) == Some(&depth);
-        let deeper = identities().filter(|identity| identity.owners.iter().any(is_at_depth));
-        for identity in Vec::from_iter(deeper) {
-            depths.insert(&identity.uid, depth + 1);
+        if let Role::MissingNamespace(namespace) = &object.role {
+            missing.insert(namespace);
+        }
+        if let Some(identity) = &object.identity {
+            indexes.insert(&*identity.uid, index);
         }
     }
-    depths
+    let mut steps = BTreeMap::<Step, Vec<_>>::new();
+    for (index, object) in objects.iter().enumerate() {
+        // An object whose owners cannot be read comes after all that may be among them.
+        let (root, depth) = match object.identity {
+            Some(_) => find_root(objects, &indexes, index),
+            None => (usize::MAX, DEPTH_MAX),
+        };
+        let is_unowned = depth == 0 || object.identity.is_none();
+        let is_protected = object
+            .namespace
+            .as_ref()
+            .is_some_and(|namespace| missing.contains(namespace));
+        let (step, place) = match object.role {
+            Role::MissingNamespace(_) => (Step::MissingNamespaces, (0, 0)),
+            // A controller creates the default account as soon as its namespace is active.
+            Role::Account if is_unowned => (Step::Preconditions, (0, 0)),
+            Role::Container if is_unowned => (Step::Preconditions, (1, 0)),
+            _ if is_protected => (Step::Generation(depth), (0, 0)),
+            _ => (Step::Families, (root, depth)),
+        };
+        steps.entry(step).or_default().push((place, index));
+    }
+    let sorted = |mut step: Vec<((usize, usize), usize)>| {
+        step.sort_unstable();
+        step.into_iter().map(|(_, index)| index).collect()
+    };
+    steps.into_values().map(sorted).collect()
+}
+
+/// Follows the owners of an object among the `objects`. Returns the index of the last one, and their number.
+fn find_root(
+    objects: &[Object],
+    indexes: &BTreeMap<&str, usize>,
+    mut index: usize,
+) -> (usize, usize) {
+    for depth in 0..DEPTH_MAX {
+        let mut owners = objects[index]
+            .identity
+            .iter()
+            .flat_map(|identity| &identity.owners);
+        match owners.find_map(|uid| indexes.get(&**uid)) {
+            Some(owner) => index = *owner,
+            None => return (index, depth),
+        }
+    }
+    (index, DEPTH_MAX)
 }

@@ -133,7 +133,7 @@ fn object_comes_back_without_the_reactions_of_controllers() {
     let job = key("jobs/n/j");
     assert_eq!(
         told.warnings,
-        [Warning::Rewound(1, job.clone()), Warning::JobRuns(job)].into()
+        [Warning::Rewound(job.clone()), Warning::JobRuns(job)].into()
     );
 }
 
@@ -221,6 +221,13 @@ fn object_does_not_take_an_address_or_a_volume_from_another() {
             "",
             r#","spec":{"claimRef":{"uid":"other"}}"#,
         ),
+        (
+            claim,
+            wants_volume,
+            "persistentvolumes/v",
+            "",
+            r#","spec":{"claimRef":{"name":"other"}}"#,
+        ),
         (claim, wants_volume, "persistentvolumes/v", MARK, ""),
     ] {
         let mut cluster = Cluster::default();
@@ -266,21 +273,107 @@ fn nothing_is_deleted_past_its_finalizers() {
 }
 
 #[test]
-fn dependent_that_is_collected_again_is_left() {
+fn dependent_that_is_collected_is_written_again() {
     let mut cluster = Cluster::default();
-    for path in ["configmaps/n/a", "configmaps/n/b"] {
-        cluster.put(path, &controlled_by("missing"), "");
+    let paths = ["configmaps/n/a", "configmaps/n/b"];
+    for path in paths {
+        cluster.put(path, &controlled_by("owner"), "");
     }
-    cluster.delete_by_mistake(&["configmaps/n/a", "configmaps/n/b"]);
-    cluster.memory.hook.replace(Some(Box::new(|data| {
-        data.delete(&key("configmaps/n/a"));
+    cluster.delete_by_mistake(&paths);
+    cluster.memory.hook.replace(Some(Box::new(move |data| {
+        data.delete(&key(paths[0]));
         Fault::None
     })));
-    let left = (
-        key("configmaps/n/a").into(),
-        Decision::Leave(Reason::DeletedAgain),
+    assert_eq!(cluster.undo().revised, [].into());
+    assert_eq!(cluster.written(), [paths[0], paths[1], paths[0]]);
+}
+
+#[test]
+fn dependents_follow_their_owner_at_once_in_a_namespace_that_exists() {
+    let mut cluster = Cluster::default();
+    let order = [
+        "statefulsets/n/a",
+        "persistentvolumeclaims/n/a",
+        "statefulsets/n/b",
+        "persistentvolumeclaims/n/b",
+    ];
+    for pair in order.chunks(2) {
+        cluster.put(pair[0], "", "");
+        cluster.put(pair[1], &controlled_by(pair[0]), "");
+    }
+    cluster.delete_by_mistake(&order);
+    cluster.undo();
+    assert_eq!(cluster.written(), order);
+}
+
+#[test]
+fn stopped_namespace_gets_its_account_first_and_the_pods_of_surviving_controllers() {
+    let mut cluster = Cluster::default();
+    for path in [
+        "namespaces/n",
+        "serviceaccounts/n/a",
+        "jobs/n/deleted",
+        "jobs/n/kept",
+    ] {
+        cluster.put(path, "", "");
+    }
+    cluster.put("pods/n/a", &controlled_by("jobs/n/deleted"), "");
+    cluster.put("pods/n/b", &controlled_by("jobs/n/kept"), "");
+    cluster.begin_mistake();
+    cluster.undo.only_deleted = true;
+    cluster.put("namespaces/n", MARK, "");
+    for path in [
+        "pods/n/a",
+        "pods/n/b",
+        "jobs/n/deleted",
+        "serviceaccounts/n/a",
+    ] {
+        cluster.delete(path);
+    }
+    cluster.undo();
+    assert_eq!(
+        cluster.written(),
+        [
+            "serviceaccounts/n/a",
+            "namespaces/n",
+            "jobs/n/deleted",
+            "pods/n/b"
+        ]
     );
-    assert_eq!(cluster.undo().revised, [left].into());
+}
+
+#[test]
+fn edit_of_a_user_before_the_deletion_of_an_object_is_kept() {
+    let mut cluster = Cluster::default();
+    cluster.put("configmaps/n/c", "", r#","data":"first""#);
+    cluster.put("jobs/n/j", "", "");
+    cluster.begin_mistake();
+    cluster.undo.only_deleted = true;
+    cluster.put("configmaps/n/c", "", r#","data":"edited""#);
+    cluster.put("jobs/n/j", "", r#","status":"dismantled""#);
+    cluster.delete("configmaps/n/c");
+    cluster.delete("jobs/n/j");
+    cluster.undo();
+    assert!(cluster.value("configmaps/n/c").contains("edited"));
+    assert!(!cluster.value("jobs/n/j").contains("dismantled"));
+}
+
+#[test]
+fn json_of_other_programs_and_endpoints_without_a_controller_are_data() {
+    let mut cluster = Cluster::default();
+    let keys = ["/app/a", "/registry/services/endpoints/n/e"];
+    let put_all = |cluster: &Cluster, uid: &str| {
+        for key in keys {
+            let value = format!(r#"{{"metadata":{{"uid":"{uid}"}}}}"#);
+            cluster.memory.data.borrow_mut().put(key, value, 0);
+        }
+    };
+    put_all(&cluster, "1");
+    cluster.begin_mistake();
+    put_all(&cluster, "2");
+    let told = cluster.undo();
+    assert_eq!(told.preview[keys[0].as_bytes()], Decision::Change);
+    assert!(told.is_left(&keys[1].into()));
 }
 
 #[test]

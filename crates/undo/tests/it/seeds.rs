@@ -145,9 +145,6 @@ impl Case {
                 !self.undo.only_deleted && change.is_deletion() && at_target.is_none();
             if seen.insert(key) && !has_no_effect {
                 let version = match self.undo.only_deleted {
-                    true if key.starts_with(OBJECTS.as_bytes()) => {
-                        at_target.or(change.previous.clone())
-                    }
                     true => change.previous.clone(),
                     false => at_target,
                 };

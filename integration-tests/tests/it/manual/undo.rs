@@ -342,11 +342,11 @@ fn deleted_keys_that_somebody_has_written_since_stay_as_they_are() {
 fn reversal_warns_of_the_writes_of_other_clients() {
     let _turn = share_machine();
     let site = Site::start(1);
-    // The command pauses between an owner and its dependent.
-    let output = site.sh(r#"KEY=/registry/configmaps/shop/c
-        quoratectl put $KEY '{"metadata":{"uid":"c"}}'
-        quoratectl put ${KEY}1 '{"metadata":{"uid":"c1","ownerReferences":[{"uid":"c"}]}}'
-        quoratectl del --prefix $KEY
+    // The command pauses after it has written an account.
+    let output = site.sh(r#"KEY=/registry/serviceaccounts/shop/a
+        quoratectl put $KEY '{"metadata":{"uid":"a"}}'
+        quoratectl put /registry/configmaps/shop/c '{"metadata":{"uid":"c"}}'
+        quoratectl del --prefix /registry/
         timeout 30 sh -c "until quoratectl get $KEY | grep -q uid; do sleep 0.1; done; quoratectl put /outside 1; quoratectl put ${KEY}2 1" &
         quoratectl undo /registry/ --only-deleted --to-revision 4 --yes
         wait"#);
@@ -378,14 +378,15 @@ fn killed_undo_leaves_no_key_deleted() {
 }
 
 #[test]
-fn dependent_that_is_collected_after_its_undo_is_named() {
+fn dependent_that_is_collected_each_time_is_named() {
     let _turn = share_machine();
     let site = Site::start(1);
     let output = site.sh(r#"KEY=/registry/configmaps/shop/c
         quoratectl put $KEY '{"metadata":{"uid":"c","ownerReferences":[{"uid":"d"}]}}'
         quoratectl del $KEY
-        timeout 30 sh -c "until quoratectl del $KEY | grep -q 1; do sleep 0.1; done" &
+        timeout 50 sh -c "until [ -e done ]; do quoratectl del $KEY > /dev/null; sleep 0.1; done" &
         quoratectl undo --exact $KEY --to-revision 3 --yes || echo failed
+        touch done
         wait"#);
     assert_has(&output, &["shop/c: it was deleted again", "failed"]);
 }

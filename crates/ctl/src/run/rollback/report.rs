@@ -123,7 +123,9 @@ impl Report {
             Decision::SkipDerived => return counts.derived += 1,
             Decision::Leave(reason) => {
                 match reason {
-                    Reason::ChangedLater | Reason::Displaced => counts.superseded += 1,
+                    Reason::ChangedLater | Reason::Displaced | Reason::MayBeDisplaced => {
+                        counts.superseded += 1
+                    }
                     _ => counts.refused += 1,
                 }
                 return self.list_left(key, reason);

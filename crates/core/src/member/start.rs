@@ -56,7 +56,7 @@ impl Member {
             elections: Elections::new(&cx),
             transfers: Transfers::default(),
             storage,
-            replay: Replay::new(&cx, &node),
+            replay: Replay::new(&node),
             proposals: Proposals::new(&cx),
             reads: Reads::default(),
             leases: Leases::default(),

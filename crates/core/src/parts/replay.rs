@@ -31,8 +31,8 @@ const GROWTH_DIVISOR: u64 = 8;
 pub(crate) struct Replay {
     /// Index of the last missed entry.
     missed_index: u64,
-    /// Last time at which a leader was heard.
-    heard_ms: u64,
+    /// Last time at which a leader was heard. No message can have waited for this process before the first.
+    heard_ms: Option<u64>,
     /// Time until which the leader's messages may have waited on their way.
     delayed_until_ms: u64,
     compactions: Option<ReplayedCompactions>,
@@ -47,10 +47,10 @@ struct ReplayedCompactions {
 }
 
 impl Replay {
-    pub(crate) fn new(cx: &Context, node: &RaftNode) -> Self {
+    pub(crate) fn new(node: &RaftNode) -> Self {
         Self {
             missed_index: node.last_index(),
-            heard_ms: cx.now_ms,
+            heard_ms: None,
             delayed_until_ms: 0,
             compactions: None,
         }
@@ -63,10 +63,10 @@ impl Replay {
         if !(is_append || is_heartbeat) || message.term < node.term() {
             return;
         }
-        if cx.now_ms - self.heard_ms >= cx.settings.silence_ms() {
+        let heard_ms = self.heard_ms.replace(cx.now_ms);
+        if heard_ms.is_some_and(|heard_ms| cx.now_ms - heard_ms >= cx.settings.silence_ms()) {
             self.delayed_until_ms = cx.now_ms + cx.settings.election_timeout_ms();
         }
-        self.heard_ms = cx.now_ms;
         let commit = message.commit;
         let is_missed = commit > node.last_index() || cx.now_ms < self.delayed_until_ms;
         // The log may have had entries at the start that are never committed.

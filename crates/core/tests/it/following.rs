@@ -285,3 +285,37 @@ fn member_publishes_itself_at_the_first_heartbeat() {
     let sent = member.take_output().send;
     assert!(sent.iter().any(|m| m.r#type() == MessageType::MsgProp));
 }
+
+#[test]
+fn entries_count_as_missed_after_a_silence_but_not_after_the_wait_for_the_first_leader() {
+    let (mut member, _) = follower();
+    let mut now_ms = 0;
+    let mut is_replaying_after_pause = |index: u64| {
+        for _ in 0..4 {
+            now_ms += config().tick_ms;
+            member.handle_tick(now_ms);
+        }
+        let entry = Entry {
+            index: Some(index),
+            term: Some(1),
+            ..Entry::default()
+        };
+        let append = Message {
+            index: Some(index - 1),
+            log_term: Some(u64::from(index > 1)),
+            entries: vec![entry],
+            ..from_leader(MessageType::MsgApp)
+        };
+        let commit = Message {
+            index: Some(index),
+            log_term: Some(1),
+            commit: Some(index),
+            ..from_leader(MessageType::MsgApp)
+        };
+        member.handle_messages(vec![append, commit]);
+        drop(member.take_output());
+        member.status().is_replaying()
+    };
+    assert!(!is_replaying_after_pause(1));
+    assert!(is_replaying_after_pause(2));
+}

@@ -126,6 +126,7 @@ struct Member {
     server: Server,
     /// Token of each of the [`CALLERS`].
     tokens: [String; 4],
+    v2_token: String,
     messages: DescriptorPool,
     client: Client,
     runtime: Runtime,
@@ -150,6 +151,7 @@ impl Member {
                 .unwrap(),
             messages: DescriptorPool::decode(quorate_proto::FILE_DESCRIPTOR_SET).unwrap(),
             tokens: Default::default(),
+            v2_token: String::new(),
             setup,
             server,
             runtime,
@@ -167,6 +169,8 @@ impl Member {
             &json!({"name": base64("/alice/e"), "lease": 1}),
         );
         this.add_v2_users();
+        this.v2_token = token(&this.setup.endpoint(), "root");
+        this.act_as_v2_root();
         for name in ["root", "alice", "nobody", "v2-api"] {
             this.as_root(
                 "auth/user/add",
@@ -205,8 +209,13 @@ impl Member {
         }
     }
 
+    /// Only that user may change the v3 users while only v2 authentication is on.
+    fn act_as_v2_root(&mut self) {
+        self.tokens[ROOT].clone_from(&self.v2_token);
+    }
+
     fn enable_auth(&mut self) {
-        self.tokens = Default::default();
+        self.act_as_v2_root();
         self.as_root("auth/enable", &json!({}));
         for (at, (_, name)) in CALLERS.iter().enumerate().skip(1) {
             self.tokens[at] = token(&self.setup.endpoint(), name);
@@ -370,6 +379,9 @@ fn each_route_is_audited_from_its_level_on() {
             let mark = |side| json!({"name": format!("{side}-{number}")});
             member.as_root("auth/role/add", &mark("before"));
             member.call(route, ROOT);
+            if route.method.ends_with("/AuthDisable") {
+                member.act_as_v2_root();
+            }
             member.as_root("auth/role/add", &mark("after"));
             member.recover_from(route);
         }

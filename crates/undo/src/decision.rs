@@ -55,7 +55,7 @@ pub enum Reason {
     HasFinalizers,
     /// One object that the API server cannot read makes all lists of its resource fail.
     #[error(
-        "it is {0}, and no current object of its resource is; if the API server can still read it, add --allow-unreadable"
+        "it is {0}, and no current object of its resource is; if the API server can still read it, add --with-unreadable"
     )]
     UnknownEncoding(Encoding),
     /// The same holds for a version that the definition has dropped.

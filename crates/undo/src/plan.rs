@@ -26,7 +26,7 @@ pub struct Options {
     /// True if keys with leases are created and deleted too.
     pub with_leases: bool,
     /// True if objects are written although the API server may be unable to read them.
-    pub allows_unreadable: bool,
+    pub with_unreadable: bool,
 }
 
 /// The writes of an undo.

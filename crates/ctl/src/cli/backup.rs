@@ -28,8 +28,8 @@ macro_rules! with_archive {
 /// The flags that lead to the archive.
 pub(crate) const ARCHIVE_FLAGS: &[Flag] = with_archive!([SKIP_DIGEST_CHECK, TIMELINE]);
 
-const ALLOW_UNREADABLE: Flag = Flag::boolean(
-    "allow-unreadable",
+const WITH_UNREADABLE: Flag = Flag::boolean(
+    "with-unreadable",
     "also write Kubernetes objects whose encryption key or encoding no current object uses",
 );
 const CRD: Flag = Flag::new(
@@ -154,7 +154,6 @@ pub(super) const ROLLBACK: Command = top_level_command(
     "Rolls back keys to a revision, a point in time or a snapshot",
     with_archive!(
         [
-            ALLOW_UNREADABLE,
             CRD,
             DRY_RUN,
             ETCD_PREFIX,
@@ -167,9 +166,10 @@ pub(super) const ROLLBACK: Command = top_level_command(
             TIMELINE,
             TO_REVISION,
             TO_TIME,
-            UNTIL_REVISION,
-            WITH_LEASES
+            UNTIL_REVISION
         ],
+        WITH_LEASES,
+        WITH_UNREADABLE,
         YES
     ),
     Action::Rollback,

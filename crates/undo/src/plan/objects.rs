@@ -194,7 +194,7 @@ impl<'a, S: Store> Checker<'a, S> {
         };
         let resource = registry.prefix_of(key.resource);
         let encoding = Encoding::of(&old.value).unwrap_or(Encoding::Plain);
-        if !self.options.allows_unreadable && !self.is_readable(&resource, &encoding).await? {
+        if !self.options.with_unreadable && !self.is_readable(&resource, &encoding).await? {
             return Ok(Some(Reason::UnknownEncoding(encoding)));
         }
         for need in registry.needs(&old.key, &old.value) {

@@ -169,7 +169,7 @@ fn object_needs_a_current_one_with_its_encoding() {
 
         cluster.delete("secrets/other/last");
         cluster.delete("secrets/n/s");
-        cluster.undo.options.allows_unreadable = true;
+        cluster.undo.options.with_unreadable = true;
         assert_eq!(decision(&cluster.undo(), "secrets/n/s"), &Decision::Create);
     }
 }

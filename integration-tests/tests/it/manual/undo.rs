@@ -297,7 +297,7 @@ fn rest_of_a_stopped_deletion_is_undone_only_in_its_namespace_and_not_for_ever()
             done
         }
         finish_pass > /dev/null &
-        timeout 50 quoratectl undo /registry/ --only-deleted --to-revision 8 --allow-unreadable --yes || echo failed
+        timeout 50 quoratectl undo /registry/ --only-deleted --to-revision 8 --with-unreadable --yes || echo failed
         touch done
         wait"#,
     );

@@ -155,7 +155,7 @@ impl<'a> Earlier<'a> {
             registry: registry(&ctx.flags),
             target: self.old.revision(),
             with_leases: ctx.flags.bool("with-leases"),
-            allows_unreadable: ctx.flags.bool("allow-unreadable"),
+            with_unreadable: ctx.flags.bool("with-unreadable"),
         };
         let cluster = Cluster(ctx);
         let mut planner = Planner::new(&cluster, &options, Box::new(spool::new()));

@@ -188,7 +188,7 @@ fn refusal_of_shadow(
     if earlier.only_deleted {
         words.push("--only-deleted".to_owned());
     }
-    for flag in ["with-leases", "allow-unreadable"] {
+    for flag in ["with-leases", "with-unreadable"] {
         if ctx.flags.bool(flag) {
             words.push(format!("--{flag}"));
         }

@@ -20,8 +20,7 @@ use crate::operators::{SMALL_LOG, TIMEOUT, fill, wait_for_line};
 /// Number of entries that a member misses. This is more than [`SMALL_LOG`] keeps.
 const MISSED: usize = 300;
 
-/// Lets a member miss more entries than the log keeps while `leader` leads, and waits until it has caught up.
-fn catch_up(cluster: &mut Cluster, leader: Place, behind: Place) {
+fn make_leader(cluster: &Cluster, leader: Place) {
     // On a busy machine a member may not be able to become the leader immediately.
     eventually("the lead of a member", || {
         let leads = cluster.wait_leader()?;
@@ -30,6 +29,11 @@ fn catch_up(cluster: &mut Cluster, leader: Place, behind: Place) {
         }
         Ok(())
     });
+}
+
+/// Lets a member miss more entries than the log keeps while `leader` leads, and waits until it has caught up.
+fn catch_up(cluster: &mut Cluster, leader: Place, behind: Place) {
+    make_leader(cluster, leader);
     cluster.kill(behind).unwrap();
     fill(cluster, leader, MISSED);
     assert_eq!(cluster.wait_leader().unwrap(), leader);
@@ -140,6 +144,8 @@ fn check_catch_up_from_wal(follower: Binary) {
     let _machine_share = share_machine();
     let mut cluster = cluster_of(vec![quorate(), quorate(), follower], &SMALL_LOG);
     let [leader, _, behind] = [0, 1, 2];
+    // A leader that takes over just before the kill does not learn that the follower has these entries.
+    make_leader(&cluster, leader);
     put_mebibytes(&cluster, leader, 0..8);
     cluster.converge().unwrap();
     catch_up(&mut cluster, leader, behind);

@@ -172,8 +172,11 @@ impl Follower {
         self.now = now;
         match event {
             Event::Tick => {}
-            // A linearizable read waits for the next poll of the source's revision, so that is sent at once.
-            Event::Read => self.polls.hurry(),
+            // A linearizable read waits for the next poll of the source's revision, and for the writes up to that revision.
+            Event::Read => {
+                self.polls.hurry();
+                self.auth.hurry_clearance();
+            }
             Event::Promote { is_forced } => self.begin_promotion(is_forced),
             Event::CancelPromotion => self.promotion = None,
             Event::Replied(reply) => self.handle_reply(reply),

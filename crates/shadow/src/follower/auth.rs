@@ -1,7 +1,7 @@
 //! The rounds that copy users and roles: the auth revision, the listing if that has changed, and then the writes.
 //!
-//! A snapshot supplies only passwords, to the next round. So a slow one neither delays a revocation nor undoes it. If the source
-//! has users, a revision is written only after a round that began when it had arrived, so that it never overtakes a revocation.
+//! A snapshot supplies only passwords, to the next round. So a slow one neither delays a revocation nor undoes it. A revision is
+//! written only after a round that began when it had arrived, so that it overtakes neither a revocation nor the first `auth enable`.
 use quorate_core::Request;
 
 use super::{Follower, Options};
@@ -76,6 +76,11 @@ impl Auth {
         self.rounds.demand_since(since_ms)
     }
 
+    /// Lets the revisions that wait make a round due at once.
+    pub(super) fn hurry_clearance(&mut self) {
+        self.next_clearance_ms = 0;
+    }
+
     /// Records that the copy has the permissions that the source had at the start of the last round. A long round gets as long a pause.
     fn clear(&mut self, now_ms: u64) {
         let (begun_ms, revision) = self.begun;
@@ -109,8 +114,7 @@ impl Follower {
 
     /// Returns true if a revision must wait for a round. A forced promotion keeps all that has arrived, with the users as they are.
     pub(super) fn awaits_clearance(&self, revision: i64) -> bool {
-        let may_have_users = self.options.logs_in || self.record.auth.is_enabled;
-        may_have_users && !self.is_forced() && revision > self.auth.cleared_revision
+        !self.is_forced() && revision > self.auth.cleared_revision
     }
 
     pub(super) fn begin_auth_round(&mut self) {

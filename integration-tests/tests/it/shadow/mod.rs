@@ -151,6 +151,7 @@ with_each_source!(
     users::shadow_logs_in_with_tls_and_gets_new_users,
     users::token_of_the_source_is_rejected_at_once_after_a_promotion,
     users::write_after_a_revocation_is_never_served_to_its_user,
+    users::write_after_auth_enable_is_never_served_to_another_certificate,
     users::first_users_of_a_source_with_certificates_arrive,
     users::shadow_without_the_certificates_of_its_source_follows_and_serves_no_data,
     users::shadow_serves_no_data_while_it_lacks_the_login_of_its_source,

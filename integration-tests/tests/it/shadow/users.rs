@@ -19,6 +19,7 @@ struct TlsSource {
     _server: Server,
     setup: ServerSetup,
     files: TlsFiles,
+    authority: Authority,
     dir: TempDir,
 }
 
@@ -35,6 +36,7 @@ impl TlsSource {
             _server: setup.start().unwrap(),
             setup,
             files,
+            authority,
             dir,
         }
     }
@@ -130,6 +132,35 @@ pub(super) fn first_users_of_a_source_with_certificates_arrive(binary: &Binary) 
     wait_for("root\n", || source.ask(&shadow, "user list"));
 }
 
+pub(super) fn write_after_auth_enable_is_never_served_to_another_certificate(binary: &Binary) {
+    let source = TlsSource::start(binary, "root");
+    for line in [
+        "put /k public",
+        "user add root:pw",
+        "user grant-role root root",
+    ] {
+        source.run(line);
+    }
+    let shadow = source.shadow();
+    let _server = shadow.start().unwrap();
+    let guest = source.authority.issue("guest").unwrap();
+    let line = format!(
+        "--cacert={} --cert={} --key={} get /k --consistency=s",
+        guest.authority.display(),
+        guest.own.cert.display(),
+        guest.own.key.display()
+    );
+    let read = || ctl(&format!("https://{}", shadow.endpoint()), &line);
+    wait_for("public", read);
+    source.run("auth enable");
+    source.run("put /k secret");
+    wait_for("permission denied", || {
+        let output = read();
+        assert_lacks(&output, "secret");
+        output
+    });
+}
+
 pub(super) fn promotion_succeeds_if_it_brings_the_first_users(binary: &Binary) {
     let source = ServerSetup::new(binary).unwrap();
     let _source = source.start().unwrap();
@@ -189,16 +220,21 @@ pub(super) fn shadow_serves_no_data_while_it_lacks_the_login_of_its_source(binar
         "user add root:pw",
         "user grant-role root root",
         "auth enable",
+        "--user root:pw put /k later",
     ] {
         run(&source, line);
     }
-    wait_for("set --shadow-user", || ctl(&shadow.endpoint(), READ));
+    wait_for("set --shadow-user", || {
+        let output = ctl(&shadow.endpoint(), READ);
+        assert_lacks(&output, "later");
+        output
+    });
     server.terminate().unwrap();
     let _server = shadow.start().unwrap();
     assert_has(&ctl(&shadow.endpoint(), READ), &["set --shadow-user"]);
 
     run(&source, "--user root:pw auth disable");
-    wait_for("secret", || ctl(&shadow.endpoint(), READ));
+    wait_for("later", || ctl(&shadow.endpoint(), READ));
 }
 
 pub(super) fn write_after_a_revocation_is_never_served_to_its_user(binary: &Binary) {

@@ -281,7 +281,7 @@ pub use parts::context::Stopwatch;
 pub use parts::guard::{ADVICE as LOSS_ADVICE, Introduction};
 pub use parts::leases::ListJob;
 #[doc(hidden)]
-pub use parts::proposals::{Author, OwnRevision, SkippedRevisions};
+pub use parts::proposals::{Author, OwnRevision, SkippedRevisions, entry_user};
 #[doc(hidden)]
 pub use parts::raft_node::{LogRead, LogReadJob};
 pub use parts::raft_node::{RecoveredLog, update_snapshot_metadata};

@@ -74,6 +74,9 @@ pub struct Output {
     /// New revisions of this member's requests, in ascending order.
     #[doc(hidden)]
     pub own_revisions: Vec<OwnRevision>,
+    /// New revisions of any member whose entries name a user, each with that user, in ascending order.
+    #[doc(hidden)]
+    pub revision_users: Vec<(i64, String)>,
     /// Revisions that came in a snapshot, and so are missing from `own_revisions`.
     #[doc(hidden)]
     pub skipped_revisions: Option<SkippedRevisions>,

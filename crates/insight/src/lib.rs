@@ -35,6 +35,7 @@ pub mod status_error;
 pub mod text;
 pub mod traffic;
 pub mod undo;
+pub mod users;
 
 pub use member::Insight;
 pub use metrics::{Metrics, select_metrics};

@@ -9,6 +9,7 @@ use crate::service::{Records, RecordsRequest};
 use crate::slow::SlowCalls;
 use crate::stalls::Stalls;
 use crate::traffic::TrafficLog;
+use crate::users::RevisionUsers;
 
 /// Statistics that the threads of a member share.
 #[derive(Debug)]
@@ -23,6 +24,8 @@ pub struct Insight {
     pub stalls: Stalls,
     /// Authors of the revisions that this member has proposed.
     pub authors: Mutex<Authors>,
+    /// Users of all revisions.
+    pub users: Mutex<RevisionUsers>,
     /// Samples of the last day.
     pub day: Mutex<Day>,
     /// Events, also of earlier starts.
@@ -43,6 +46,7 @@ impl Insight {
             slow_calls: SlowCalls::default(),
             stalls: Stalls::default(),
             authors: Mutex::default(),
+            users: Mutex::default(),
             day: Mutex::default(),
             events: Mutex::default(),
             audit,

@@ -1,7 +1,7 @@
 //! Shows each revision of a chain after one of its bases, with its time.
 use std::ops::ControlFlow;
 
-use quorate_core::DatedMark;
+use quorate_core::{DatedMark, entry_user};
 use quorate_mvcc::Reader;
 
 use super::search::{Edge, Start};
@@ -15,6 +15,8 @@ pub struct Scanned<'a> {
     pub reader: &'a Reader,
     /// Time at which it was applied at the latest, in milliseconds since 1970.
     pub time_ms: u64,
+    /// The user that its entry names.
+    pub user: Option<&'a str>,
 }
 
 /// Loads a `base` of a chain, and applies the entries after it. Calls `visit` after each revision, until that breaks.
@@ -68,6 +70,7 @@ fn scan_segment(
         }
         committed.digest.take_if(|_| !options.checks_digests);
         let before = replay.revision();
+        let user = entry_user(&committed.entry.data);
         let applied = replay.applier.apply(0, &[committed]);
         applied.map_err(|source| Error::Replay {
             name: edge.path(),
@@ -76,7 +79,12 @@ fn scan_segment(
         let is_earlier = |dated: &DatedMark| dated.mark.index < index;
         let mark = segment.marks.get(segment.marks.partition_point(is_earlier));
         let time_ms = mark.map_or(edge.run.span.end.time_ms, |dated| dated.mark.time_ms);
-        if replay.revision() > before && visit(Scanned { reader, time_ms }).is_break() {
+        let scanned = Scanned {
+            reader,
+            time_ms,
+            user: user.as_deref(),
+        };
+        if replay.revision() > before && visit(scanned).is_break() {
             return Ok(ControlFlow::Break(()));
         }
     }

@@ -164,6 +164,7 @@ impl Member {
             response_limit: client_waits
                 .then(|| response_limit(self.cx.settings.max_request_bytes)),
         };
+        let user = header.as_ref().map(|header| header.username.clone());
         let identity = header.map(internal_raft_request::identity_of);
         let decoded = identity.zip(request);
         let outcome = batch.execute(&mut self.stores, local, entry, decoded)?;
@@ -195,6 +196,8 @@ impl Member {
         self.feeds().record(applied, entry.data.len());
         let (guard, cx, view) = self.split_guard();
         guard.extend_lineage(cx, view, entry);
+        self.proposals
+            .note_user(&self.stores, user, revision_before);
         self.proposals.note_own_revision(
             &self.cx,
             &self.stores,

@@ -7,6 +7,7 @@ impl Member {
     pub fn take_output(&mut self) -> Output {
         let mut output = self.take_queued_output();
         (output.own_revisions, output.skipped_revisions) = self.proposals.take_own_revisions();
+        output.revision_users = self.proposals.take_revision_users();
         output.key_index = output
             .install
             .and_then(|install| self.node.take_key_index(install));

@@ -28,7 +28,7 @@ mod self_removal;
 mod stalled_writes;
 mod timeouts;
 
-pub use self::own_revisions::{Author, OwnRevision, SkippedRevisions};
+pub use self::own_revisions::{Author, OwnRevision, SkippedRevisions, entry_user};
 pub(crate) use self::pending_proposals::Forwarded;
 
 /// Maximum size of a transaction that is kept decoded until it is applied, in bytes. A transaction of many small

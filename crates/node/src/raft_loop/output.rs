@@ -47,6 +47,8 @@ impl<O: ReplySink> RaftLoop<O> {
                 self.peers.handshakes.store_later(lineage);
             }
             let own_revisions = std::mem::take(&mut output.own_revisions);
+            self.revision_log
+                .record_users(&self.member, &output.revision_users);
             let begins_flush = output.flush.is_some();
             self.revision_log.record(
                 &self.member,
@@ -147,6 +149,7 @@ impl<O: ReplySink> RaftLoop<O> {
             is_rejected: _,
             unstored_history: _,
             own_revisions: _,
+            revision_users: _,
             skipped_revisions: _,
             feed_replies: _,
             missed_since_ms: _,

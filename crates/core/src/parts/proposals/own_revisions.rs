@@ -1,7 +1,7 @@
 //! Revisions that the requests of this member have made, each with its author. Of all members, exactly one reports a revision.
 //!
 //! The log names the user whose rights a request had, and not its client. So the member keeps the author under the id of the request
-//! until that is applied, whether or not a caller still waits.
+//! until that is applied, whether or not a caller still waits. The user alone is reported for every revision, by every member.
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -62,9 +62,19 @@ pub(super) struct OwnRevisions {
     /// Authors by the ids of their requests, which ascend.
     proposed: BTreeMap<u64, Author>,
     applied: Vec<OwnRevision>,
+    /// Revisions of any member whose entries name a user.
+    users: Vec<(i64, String)>,
     skipped: Option<SkippedRevisions>,
     /// Id up to which requests are counted as skipped.
     skipped_until_id: u64,
+}
+
+/// Returns the user that the data of an entry names, if there is one.
+#[doc(hidden)]
+#[must_use]
+pub fn entry_user(data: &[u8]) -> Option<String> {
+    let header = internal_raft_request::header(data)?;
+    Some(header.username).filter(|name| !name.is_empty())
 }
 
 impl OwnRevision {
@@ -94,6 +104,28 @@ impl Proposals {
             return (Vec::new(), None);
         };
         (std::mem::take(&mut state.applied), state.skipped.take())
+    }
+
+    /// Returns the revisions since the last call whose entries name a user, each with that user.
+    pub(crate) fn take_revision_users(&mut self) -> Vec<(i64, String)> {
+        let state = self.own_revisions.as_mut();
+        state.map_or_else(Vec::new, |state| std::mem::take(&mut state.users))
+    }
+
+    /// Records the user of the revision that an applied entry has created, if it has created one.
+    pub(crate) fn note_user(
+        &mut self,
+        stores: &Stores,
+        user: Option<String>,
+        revision_before: i64,
+    ) {
+        let revision = stores.kv.current_revision();
+        if let Some(state) = &mut self.own_revisions
+            && revision > revision_before
+            && let Some(user) = user.filter(|name| !name.is_empty())
+        {
+            state.users.push((revision, user));
+        }
     }
 
     /// Removes and returns the announced author of a proposal that can create a revision. Also drops the authors announced
@@ -157,13 +189,10 @@ impl Proposals {
         if kept_author.is_none() && others.any(|member| is_request_of(member.id, id)) {
             return;
         }
-        let author_from_entry = || {
-            let header = internal_raft_request::header(&entry.data).unwrap_or_default();
-            Author {
-                user: header.username,
-                remote: None,
-                method: request.name(),
-            }
+        let author_from_entry = || Author {
+            user: entry_user(&entry.data).unwrap_or_default(),
+            remote: None,
+            method: request.name(),
         };
         state.applied.push(OwnRevision {
             is_recovered: kept_author.is_none(),

@@ -38,6 +38,13 @@ impl RevisionLog {
         config.extras().keeps_statistics || config.insight().audit.is_some()
     }
 
+    /// Remembers the users of the revisions that the member has applied since the last call.
+    pub(crate) fn record_users(&self, member: &Member, named: &[(i64, String)]) {
+        let mut users = self.insight.statistics.users.lock();
+        users.extend(named);
+        users.recorded_until = member.stores().kv.current_revision();
+    }
+
     /// Writes the audit lines of the revisions that this member has proposed, warns about large deletions, and
     /// remembers their authors. A revision that `is_recovered` is replayed without its author, as after a restart, and
     /// only gets an audit line if it has none yet. `skipped` describes revisions that arrived in a snapshot instead of

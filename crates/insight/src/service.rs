@@ -16,6 +16,7 @@ use crate::text::escape_start;
 use crate::traffic::{Traffic, address_text};
 
 const USER_BYTES_MAX: usize = 128;
+use crate::users::RevisionUsers;
 
 /// Path of the service. The name of the method follows.
 pub const PATH: &str = "/quorate.Insight/";
@@ -177,8 +178,10 @@ pub struct HistoryRequest {
     pub limit: usize,
     /// True if versions are listed without their values once the response is large. Otherwise it ends there.
     pub is_brief: bool,
-    /// True if the response should have the times of all revisions.
+    /// True if the response should have the times and the users of all revisions.
     pub wants_times: bool,
+    /// A time whose revision is wanted, and the present by the client's clock, both in milliseconds since 1970.
+    pub moment_ms: Option<(u64, u64)>,
 }
 
 impl Request for HistoryRequest {
@@ -202,6 +205,10 @@ pub struct HistoryResponse {
     pub is_stale: bool,
     /// The times of the revisions, if they were asked for. They are empty before release 0.1.6.
     pub times: RevisionTimes,
+    /// Their users.
+    pub users: RevisionUsers,
+    /// The revision at the wanted time, and the time at which the member has applied it, if it knows them and the clocks agree.
+    pub moment: Option<(i64, u64)>,
 }
 
 /// Ascending revisions, each with the time in milliseconds since 1970 of those since the one before it, if that is known.

@@ -28,7 +28,7 @@ pub(super) async fn history(
         // One more version is read, so that the oldest one shown can be compared with its predecessor.
         limit: count.unwrap_or(VERSIONS_MAX).clamp(1, VERSIONS_MAX) + 1,
         is_brief: true,
-        wants_times: false,
+        ..HistoryRequest::default()
     };
     let history = query::history(cluster, &request).await?;
     let key = key.to_vec();
@@ -64,7 +64,7 @@ pub(super) async fn value(
         before: revision.saturating_add(1),
         limit: 1,
         is_brief: false,
-        wants_times: false,
+        ..HistoryRequest::default()
     };
     match query::history(cluster, &request).await?.versions.pop() {
         // Version 0 is a deletion.

@@ -19,31 +19,23 @@ const NO_SNIFF: (&str, &str) = ("x-content-type-options", "nosniff");
 const DAMAGED_VALUE: &str =
     "the value of a key is damaged; see the member's log for its location and the fix";
 
-/// Largest difference from a client's clock at which a time is turned into a revision, in milliseconds.
-const CLOCK_DIFFERENCE_MS_MAX: u64 = 5_000;
-
 /// All endpoints, with the paths at which they begin.
-pub(super) const PATHS: [(&str, Endpoint); 7] = [
+pub(super) const PATHS: [(&str, Endpoint); 6] = [
     ("/health", Endpoint::Health),
     ("/livez", Endpoint::Checks { is_live: true }),
     ("/readyz", Endpoint::Checks { is_live: false }),
     ("/version", Endpoint::Version),
     ("/metrics", Endpoint::Metrics),
     ("/debug/vars", Endpoint::Variables),
-    ("/quorate/revision-at", Endpoint::RevisionAt),
 ];
 
 #[derive(Clone, Copy)]
 pub(super) enum Endpoint {
     Health,
-    Checks {
-        is_live: bool,
-    },
+    Checks { is_live: bool },
     Version,
     Metrics,
     Variables,
-    /// Turns a time in milliseconds since 1970 into a revision. It is internal to `quoratectl`.
-    RevisionAt,
 }
 
 fn response(
@@ -118,36 +110,7 @@ pub(super) async fn handle_request(context: &Context, request: &HttpRequest) -> 
             let json = [("content-type", "application/json; charset=utf-8")];
             response(200, &json, context.registry.variables())
         }
-        Some((Endpoint::RevisionAt, time_ms)) => match time_ms.parse() {
-            Ok(time_ms) => revision_at(context, time_ms, &request.query),
-            Err(_) => not_found(),
-        },
         _ => not_found(),
-    }
-}
-
-/// Responds with the revision at `time_ms`, and the time at which this member has applied it, or with 404 if it is
-/// unknown.
-///
-/// `query` may have the client's clock, as `now=<ms>`. If it is too far from the member's, the request fails, because
-/// the time would select the wrong revision.
-fn revision_at(context: &Context, time_ms: u64, query: &str) -> HttpResponse {
-    let times = context.handles.view.applied_times();
-    let client_ms = query.strip_prefix("now=").and_then(|ms| ms.parse().ok());
-    if client_ms.is_some_and(|ms| times.now_ms().abs_diff(ms) > CLOCK_DIFFERENCE_MS_MAX) {
-        return error(404, &[], "the member and client clocks differ");
-    }
-    match times.revision_at(time_ms) {
-        Some(mark) => response(
-            200,
-            &[PLAIN_TEXT],
-            format!("{} {}\n", mark.revision, mark.time_ms),
-        ),
-        None => error(
-            404,
-            &[],
-            "the member started after that time, or was lagging",
-        ),
     }
 }
 

@@ -3,19 +3,21 @@
 mod obstacles;
 mod snapshot;
 
-use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::process::Command;
-use std::sync::mpsc;
-use std::thread::{self, sleep};
-use std::time::{Duration, Instant};
+use std::thread::sleep;
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use quorate_integration_tests::{Binary, Ctl, ServerSetup, quoratectl};
+use quorate_integration_tests::{Binary, Client, Ctl, ServerSetup, ctl, quoratectl, runtime};
 use serde_json::{Value, json};
+use tonic::metadata::MetadataMap;
+use tonic_prost::ProstCodec;
 
 use super::{Site, wait_for};
 use crate::assertions::assert_has;
+use crate::healing;
 use crate::launch::{new_member, quorate, start_member};
+use crate::machine::share_machine;
 
 /// Runs a command with `-w json`. Returns its exit code, and its whole standard output as one value.
 fn run_json(member: &ServerSetup, line: &str) -> (i32, Value) {
@@ -243,58 +245,35 @@ fn json_is_all_that_standard_output_gets_also_from_the_archive_of_backup_url() {
     assert!(both.unwrap_err().contains("different archives"));
 }
 
-/// Returns the endpoint of a proxy to a member, which answers a question for a time as a member does that does not know it.
-/// Also returns the first lines of those questions.
-fn ignorant_proxy(member: &ServerSetup) -> (String, mpsc::Receiver<String>) {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let endpoint = listener.local_addr().unwrap().to_string();
-    let target = member.endpoint().replace("http://", "");
-    let (sender, questions) = mpsc::channel();
-    let relay = |mut from: TcpStream, mut to: TcpStream| {
-        thread::spawn(move || io::copy(&mut from, &mut to));
-    };
-    thread::spawn(move || {
-        for mut client in listener.incoming().flatten() {
-            let mut first = [0];
-            if client.peek(&mut first).is_ok() && first == *b"G" {
-                let lines = BufReader::new(&client).lines().map_while(Result::ok);
-                let mut head = Vec::from_iter(lines.take_while(|line| !line.is_empty()));
-                sender.send(head.remove(0)).unwrap();
-                client.write_all(b"HTTP/1.0 404 Not Found\r\n\r\n").unwrap();
-            } else {
-                let server = TcpStream::connect(&target).unwrap();
-                relay(client.try_clone().unwrap(), server.try_clone().unwrap());
-                relay(server, client);
-            }
-        }
-    });
-    (endpoint, questions)
-}
-
 #[test]
 fn each_endpoint_is_asked_until_one_knows_the_time() {
-    let mut site = Site::in_directory();
-    site.url.clear();
-    let (member, _server) = start_member(&[]);
-    let (ignorant, questions) = ignorant_proxy(&member);
-    site.ctl(&member.endpoint(), "put /a 1").unwrap();
-    let line = "rollback / --dry-run --to-time 0s~ago";
+    let _turn = share_machine();
+    let mut site = healing::site::Site::with_data(&[]);
+    site.kill(&[0]);
+    site.put(1, "/a");
+    let seconds = UNIX_EPOCH.elapsed().unwrap().as_secs() + 1;
+    let line = format!("rollback / --dry-run --to-time @{seconds}");
+    wait_for("0 to create", || site.ctl(1, &line));
+    site.serve(&[0], &[]);
+    assert_has(&site.ctl(0, &line), &["was catching up then", "exit 1"]);
+    let both = format!("{},{}", site.endpoint(0), site.endpoint(1));
+    assert_has(&ctl(&both, &line), &["0 to create", "exit 0"]);
 
-    let refused = site.ctl(&ignorant, line).unwrap_err();
-    assert!(refused.contains("was catching up then"), "{refused}");
-    let question = questions.try_recv().unwrap();
-    let numbers = question.split(['/', '?', '=', ' ']).flat_map(str::parse);
-    let [time_ms, now_ms] = Vec::<u64>::from_iter(numbers)[..] else {
-        panic!("{question}");
+    let ask = |client_ms: u64| {
+        let request = json!({"key": "/a", "moment_ms": [seconds * 1_000, client_ms]});
+        let response: String = runtime().unwrap().block_on(async {
+            let client = Client::connect(&site.endpoint(1)).await.unwrap();
+            let path = "/quorate.Insight/History";
+            let call = client.unary(
+                path,
+                request.to_string(),
+                ProstCodec::default(),
+                MetadataMap::new(),
+            );
+            call.await.unwrap()
+        });
+        response.parse::<Value>().unwrap()["moment"].take()
     };
-    assert!(
-        question.contains("?now=") && now_ms >= time_ms,
-        "{question}"
-    );
-
-    let both = format!("{ignorant},{}", member.endpoint());
-    wait_for("is revision 2;", || {
-        site.ctl(&both, line).unwrap_or_else(|text| text)
-    });
-    questions.try_recv().unwrap();
+    let now_ms = UNIX_EPOCH.elapsed().unwrap().as_secs() * 1_000;
+    assert!(ask(now_ms).is_array() && ask(now_ms + 60_000).is_null());
 }

@@ -4,6 +4,8 @@ use jiff::Timestamp;
 use quorate_archive::{Plan, Replay, Target};
 use quorate_client::{Client, RetryPolicy};
 use quorate_insight::selection::Selection;
+use quorate_insight::service::{HistoryRequest, HistoryResponse, PATH, Request as _};
+use quorate_insight::text::escape;
 use quorate_proto::etcdserverpb::{RangeResponse, ResponseHeader};
 
 use super::pages::{self, COMPACTED, Origin, Pages};
@@ -144,16 +146,18 @@ async fn ask_member(
     if read.header?.cluster_id != cluster_id {
         return None;
     }
-    let now_ms = Timestamp::now().as_millisecond();
-    let path = format!("/quorate/revision-at/{time_ms}?now={now_ms}");
-    let response = quorate_client::http_get(&ctx.settings, endpoint, &path);
-    let timeout = ctx.flags.duration("command-timeout");
-    let Ok(Ok(text)) = tokio::time::timeout(timeout, response).await else {
-        return None;
+    let now_ms = Timestamp::now().as_millisecond().unsigned_abs();
+    let request = HistoryRequest {
+        key: escape(&request.key),
+        moment_ms: Some((time_ms, now_ms)),
+        ..HistoryRequest::default()
     };
-    let (revision, applied_ms) = text.trim().split_once(' ')?;
-    let revision = revision.parse().ok().filter(|revision| *revision > 0)?;
-    Some((revision, applied_ms.parse().ok()?))
+    let request = serde_json::to_string(&request).ok()?;
+    let path = format!("{PATH}{}", HistoryRequest::METHOD);
+    let call = client.call(&path, &request, ctx.deadline(), RetryPolicy::Repeatable);
+    let json: String = call.await.ok()?;
+    let response: HistoryResponse = serde_json::from_str(&json).ok()?;
+    response.moment.filter(|(revision, _)| *revision > 0)
 }
 
 /// Returns false if the cluster has compacted a revision.

@@ -33,6 +33,8 @@ use crate::service::context::Context;
 use crate::service::maintenance::{status_of, warned_status_of};
 use crate::service::{limits, shadow};
 
+/// Largest difference from a client's clock at which a time is turned into a revision, in milliseconds.
+const CLOCK_DIFFERENCE_MS_MAX: u64 = 5_000;
 /// Longest time that growth refers to, in milliseconds.
 const GROWTH_WINDOW_MS: u64 = 3_600_000;
 /// Most versions in a response, and the size from which it gets no further value.
@@ -224,12 +226,21 @@ async fn history(
     let permit = reserve(context, call, rules(InsightMethod::History).reserved_values).await?;
     let reader = context.reader().blocking();
     let view = context.handles.view.clone();
+    let insight = observer.insight.clone();
     // The job owns the permit, so the memory stays reserved even if the caller is dropped.
     let list = move || {
         let times = RevisionTimes::new(&marks_of(&view));
         let mut history = versions(&reader, &times, &read.key, &request)?;
         if request.wants_times {
             history.times = times;
+            history.users = insight.users.lock().clone();
+        }
+        if let Some((time_ms, client_ms)) = request.moment_ms {
+            let times = view.applied_times();
+            // With another clock, the time would select the wrong revision.
+            let clocks_agree = times.now_ms().abs_diff(client_ms) <= CLOCK_DIFFERENCE_MS_MAX;
+            let mark = times.revision_at(time_ms).filter(|_| clocks_agree);
+            history.moment = mark.map(|mark| (mark.revision, mark.time_ms));
         }
         Ok((history, permit))
     };
@@ -238,7 +249,7 @@ async fn history(
     let is_root = context
         .authorize(&identity, &Operation::Maintenance)
         .is_ok();
-    if is_root {
+    if is_root && !history.versions.is_empty() {
         let revisions = history.versions.iter().map(|version| version.revision);
         let request = RecordsRequest::Authors(revisions.collect());
         let (records_by_member, _missing) = operator::gather(context, observer, &request).await;

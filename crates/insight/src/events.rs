@@ -1,9 +1,8 @@
 //! The events that a member has seen, and those of a cluster.
 use std::collections::BTreeMap;
 
-use crate::deletions::Deletion;
+use crate::acts::{self, Act};
 use crate::operator::Event;
-use crate::selection::Selection;
 
 /// Most events of each kind, so that a flood of one pushes out no other.
 const EVENTS_MAX: usize = 128;
@@ -32,12 +31,14 @@ pub enum Kind {
     Restore,
     /// Many keys were deleted, or a namespace or a definition of Kubernetes.
     Deletion,
+    /// Many workloads of Kubernetes were changed.
+    Change,
     /// A shadow has copied its source again, has stopped following it, or was promoted.
     Shadow,
 }
 
 impl Kind {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 10] = [
         Self::Start,
         Self::Stop,
         Self::Election,
@@ -46,6 +47,7 @@ impl Kind {
         Self::Repair,
         Self::Restore,
         Self::Deletion,
+        Self::Change,
         Self::Shadow,
     ];
 
@@ -61,6 +63,7 @@ impl Kind {
             Self::Repair => "repair",
             Self::Restore => "restore",
             Self::Deletion => "deletion",
+            Self::Change => "change",
             Self::Shadow => "shadow",
         }
     }
@@ -81,20 +84,24 @@ impl Kind {
     }
 }
 
-/// Returns the event of a deletion, without its ID and its author. Its text lacks the subject, which [`merge`] adds.
+/// Returns the event of an act, without its ID and its author. Its text lacks the subject, which [`merge`] adds.
 #[must_use]
-pub fn of_deletion(deletion: &Deletion, now_ms: u64) -> Event {
-    let all_keys = Selection::Prefix(Vec::new());
-    let mut text = format!("{} in {}", deletion.describe(), deletion.revisions());
-    if deletion.container.is_none() {
-        text += &format!(": {}", deletion.selection(&all_keys).describe());
+pub fn of_act(act: &Act, now_ms: u64) -> Event {
+    let mut text = format!("{} in {}", act.describe(), act.revisions());
+    if act.container.is_none() {
+        text += &format!(": {}", act.selection.describe());
     }
-    let command = Some(deletion.undo_command(&all_keys));
+    let command = act.undo_command();
     let command = command.filter(|command| command.len() <= COMMAND_BYTES_MAX);
+    // The keys of a change have one prefix, which the text names.
+    let (kind, prefixes_bytes) = match act.kind {
+        acts::Kind::Deletion => (Kind::Deletion, PREFIXES_BYTES_MAX),
+        acts::Kind::Change => (Kind::Change, 0),
+    };
     Event {
-        deletion: Some(deletion.extent(PREFIXES_BYTES_MAX)),
+        deletion: Some(act.extent(prefixes_bytes)),
         command: command.unwrap_or_default(),
-        ..Kind::Deletion.event(deletion.unix_ms.unwrap_or(now_ms), text)
+        ..kind.event(act.unix_ms.unwrap_or(now_ms), text)
     }
 }
 

@@ -8,14 +8,14 @@
 //! | why a call was slow | [`slow`], [`stalls`] | its waits, and the long steps of the log and the raft loop |
 //! | who changed a key | [`audit`], [`authors`] | each revision, on the member that has proposed it |
 //! | what has happened | [`events`], [`day`] | the steps of the member, and its metrics once a minute |
-//! | what was deleted | [`deletions`], [`selection`] | the changes in the history or in the archive |
+//! | what was deleted or overwritten | [`acts`], [`selection`], [`users`] | the changes in the history or in the archive |
 //!
 //! Nothing here is replicated, or touches a file or a clock. [`operator`] and [`service`] have the messages, and [`query`] their client side.
 
+pub mod acts;
 pub mod audit;
 pub mod authors;
 pub mod day;
-pub mod deletions;
 pub mod doctor;
 pub mod events;
 pub mod heat;
@@ -25,6 +25,7 @@ mod metrics;
 pub mod operator;
 pub mod pattern;
 pub mod query;
+pub mod revisions;
 mod ring;
 pub mod selection;
 pub mod service;

@@ -7,14 +7,15 @@ use quorate_proto::alarms::Alarm;
 use quorate_proto::etcdserverpb as pb;
 use serde::Serialize;
 
+use crate::operator::Event;
 use crate::service::{
-    ActivityRequest, Binary, HistoryRequest, HistoryResponse, MemberActivity, OPERATOR_PATH, PATH,
-    Request, SpaceRequest, Version,
+    ActivityRequest, BackupsRequest, Binary, HistoryRequest, HistoryResponse, MemberActivity,
+    OPERATOR_PATH, PATH, Request, SpaceRequest, Version,
 };
 use crate::slow::SlowCall;
 use crate::space::{Sizes, Space, TreeBuilder};
 use crate::status_error::StatusError;
-use crate::text::{escape, prefix_end, unescape};
+use crate::text::{escape, prefix_end, quote_word, unescape};
 use crate::traffic::Traffic;
 
 /// Size that a page of a scan should have, in bytes, and its most keys.
@@ -115,6 +116,59 @@ pub async fn operate<Q: Message + Clone + 'static, A: Message + Default + 'stati
         Failure::UNIMPLEMENTED => Failure::needs_quorate(),
         _ => failure,
     })
+}
+
+/// Lets the commands of events read the member's archive where the cluster has compacted their history. Without an archive, they
+/// are taken away. With `names_archive`, all commands name it, because a compaction may come before they are run.
+///
+/// # Errors
+/// Those of the calls.
+pub async fn complete_commands(
+    source: &impl Source,
+    events: &mut [Event],
+    names_archive: bool,
+) -> Result<(), Failure> {
+    let mut events = Vec::from_iter(events.iter_mut().filter(|event| !event.command.is_empty()));
+    if events.is_empty() {
+        return Ok(());
+    }
+    let compact_revision = past(source, b"\0").await?.compact_revision;
+    let is_compacted = |event: &Event| {
+        let extent = event.deletion.as_ref();
+        extent.is_some_and(|extent| extent.first_revision <= compact_revision)
+    };
+    events.retain(|event| names_archive || is_compacted(event));
+    if events.is_empty() {
+        return Ok(());
+    }
+    let url = archive_url(source).await;
+    for event in events {
+        if let Some(url) = &url {
+            event.command += &format!(" --url {}", quote_word(url));
+        } else if is_compacted(event) {
+            event.command.clear();
+            event.text += "; its history is compacted, so only a backup has the old keys";
+        }
+    }
+    Ok(())
+}
+
+/// Returns the `--backup-url` of the member, if it has one and tells this user.
+pub async fn archive_url(source: &impl Source) -> Option<String> {
+    Some(ask(source, &BackupsRequest {}).await.ok()???.url)
+}
+
+/// Returns the times and the users of the revisions, and the compact revision. The user must be allowed to read `key`.
+///
+/// # Errors
+/// Those of the call.
+pub async fn past(source: &impl Source, key: &[u8]) -> Result<HistoryResponse, Failure> {
+    let request = HistoryRequest {
+        key: escape(key),
+        wants_times: true,
+        ..HistoryRequest::default()
+    };
+    Ok(ask(source, &request).await?.unwrap_or_default())
 }
 
 /// Reads a range.

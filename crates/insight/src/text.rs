@@ -140,19 +140,14 @@ fn is_prefix(key: &[u8], end: &[u8]) -> bool {
         || common_prefix(key, end) == key && prefix_end(key) == end
 }
 
-/// Returns the `rollback` command for a prefix, without its target.
-#[must_use]
-pub fn rollback_command(prefix: &[u8]) -> String {
-    format!("quoratectl rollback {}", key_argument(prefix))
-}
-
 /// Returns a key or a prefix as an argument of `rollback`. It is given in hexadecimal if it has any character that JSON would escape or
 /// that a terminal or a shell would change, or if it looks like a flag.
 #[must_use]
 pub fn key_argument(key: &[u8]) -> String {
-    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/_.:,+-=@".contains(byte);
-    match key.iter().all(is_plain) && !key.starts_with(b"-") {
-        true => format!("'{}'", escape(key)),
+    let text = escape(key);
+    let is_plain = |c: char| c.is_alphanumeric() || "/_.:,+-=@ ".contains(c);
+    match text.chars().all(is_plain) && !text.starts_with('-') {
+        true => format!("'{text}'"),
         false => {
             let digits = String::from_iter(key.iter().map(|byte| format!("{byte:02x}")));
             format!("--prefix-hex {digits}")
@@ -220,13 +215,12 @@ mod tests {
         for (prefix, words) in [
             (&b"/a-1/"[..], "'/a-1/'"),
             (b"", "''"),
+            ("/配置/a b".as_bytes(), "'/配置/a b'"),
+            ("\u{3164}".as_bytes(), "--prefix-hex e385a4"),
             (b"-x", "--prefix-hex 2d78"),
             (b"'\xff\n", "--prefix-hex 27ff0a"),
         ] {
-            assert_eq!(
-                rollback_command(prefix),
-                format!("quoratectl rollback {words}")
-            );
+            assert_eq!(key_argument(prefix), words);
         }
     }
 }

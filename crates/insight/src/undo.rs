@@ -1,42 +1,70 @@
-//! The command that undoes a change of one key.
-use quorate_kubernetes::{Registry, is_terminating};
+//! The commands that undo an act, and a change of one key. They lack the flags that lead to the cluster.
+use prost::Message as _;
+use quorate_core::quorate_mvcc::Reader;
+use quorate_kubernetes::{Origin, Registry, is_terminating};
+use quorate_proto::mvccpb::KeyValue;
 
+use crate::acts::Kind;
 use crate::selection::Selection;
 use crate::service::Version;
 
-/// Returns the command that undoes the first of the `versions` of a key, without the flags that lead to the cluster. The newest is first.
+/// Number of the versions of a key in which the beginning of its deletion is sought.
+const MARKED_VERSIONS_MAX: usize = 32;
+
+/// Returns the command that undoes the changes of one kind from the revision `first` on, up to `last` if that is given.
+#[must_use]
+pub fn undo_command(kind: Kind, keys: &Selection, first: i64, last: Option<i64>) -> String {
+    let only = match kind {
+        Kind::Deletion => "--only-deleted",
+        Kind::Change => "--only-changed",
+    };
+    let until = last.map(|last| format!(" --until-revision {last}"));
+    format!(
+        "quoratectl undo {} {only} --to-revision {}{}",
+        keys.arguments(),
+        first - 1,
+        until.unwrap_or_default()
+    )
+}
+
+/// Returns the command that undoes the first of the `versions` of a key. The newest is first.
 ///
-/// An object of Kubernetes goes back to before its deletion began. Returns `None` unless the version to go back to is among them.
+/// An object of Kubernetes goes back to before its deletion began. Returns `None` unless the version to go back to is among them, and
+/// an undo would write it.
 #[must_use]
 pub fn undo_last_change(registry: &Registry, key: &[u8], versions: &[Version]) -> Option<String> {
     let last = versions.first()?;
+    let is_deleted = last.version == 0 || is_terminating(&last.value.0);
     let container = registry.parse(key).and_then(|object| object.as_container());
-    if let Some(container) = container.filter(|_| is_part_of_deletion(last)) {
+    if let Some(container) = container.filter(|_| is_deleted) {
         let keys = Selection::Container(registry.clone(), container).arguments();
         return Some(format!("quoratectl undo {keys}"));
     }
-    let before = beginning_of_last_change(versions)? - 1;
-    let keys = Selection::Key(key.to_vec()).arguments();
-    Some(format!(
-        "quoratectl undo {keys} --to-revision {before} --until-revision {}",
-        last.revision
-    ))
-}
-
-/// Returns the revision of the first of the `versions`, or the one that has marked it as terminating if it is part of a deletion.
-///
-/// Returns `None` unless the version before that revision is among them.
-#[must_use]
-pub fn beginning_of_last_change(versions: &[Version]) -> Option<i64> {
-    let is_deleted = is_part_of_deletion(versions.first()?);
     let mut count = 1;
     while is_deleted && is_terminating(&versions.get(count)?.value.0) {
         count += 1;
     }
-    versions.get(count).filter(|earlier| !earlier.is_omitted)?;
-    Some(versions[count - 1].revision)
+    let old = versions.get(count).filter(|old| !old.is_omitted)?;
+    if old.lease != last.lease || registry.origin(key, &old.value.0) == Origin::Derived {
+        return None;
+    }
+    let keys = Selection::Key(key.to_vec()).arguments();
+    Some(format!(
+        "quoratectl undo {keys} --to-revision {} --until-revision {}",
+        versions[count - 1].revision - 1,
+        last.revision
+    ))
 }
 
-fn is_part_of_deletion(version: &Version) -> bool {
-    version.version == 0 || is_terminating(&version.value.0)
+/// Returns the lease of a key before its deletion in `revision`, and the revision that has marked it as terminating, or else 0.
+#[must_use]
+pub fn before_deletion(reader: &Reader, key: &[u8], revision: i64) -> (i64, i64) {
+    let before = |revision| KeyValue::decode(reader.value_before(key, revision).ok()??).ok();
+    let last = before(revision);
+    let lease = last.as_ref().map_or(0, |kv| kv.lease);
+    let versions = std::iter::successors(last, |kv| before(kv.mod_revision));
+    let marked = versions
+        .take(MARKED_VERSIONS_MAX)
+        .take_while(|kv| is_terminating(&kv.value));
+    (lease, marked.last().map_or(0, |kv| kv.mod_revision))
 }

@@ -7,7 +7,12 @@ use serde_json::{Map, Value};
 use crate::node::{Node, NodesLeft};
 use crate::object::{PROTOBUF_MAGIC, bytes_field};
 use crate::protobuf::{Decoder, UnknownFields};
-use crate::{compressed, schema};
+use crate::{Identity, compressed, schema};
+
+/// An annotation that the controller of a Deployment writes.
+pub(crate) const REVISION_ANNOTATION: &str = "deployment.kubernetes.io/revision";
+/// The field managers of Kubernetes' own controllers.
+const CONTROLLERS: [&str; 3] = ["kube-controller-manager", "kube-scheduler", "kubelet"];
 
 /// The labels and annotations of an object, and all fields besides its type, its metadata and its status.
 #[derive(Debug, PartialEq, Eq)]
@@ -16,7 +21,11 @@ pub struct Content(Map<String, Value>);
 impl Content {
     /// Reads the content of a stored object. Returns `None` if it cannot be read.
     pub fn of(value: &[u8]) -> Option<Self> {
-        let Value::Object(mut content) = fields(value) else {
+        Self::of_fields(fields(value))
+    }
+
+    fn of_fields(fields: Value) -> Option<Self> {
+        let Value::Object(mut content) = fields else {
             return None;
         };
         let metadata = content.remove("metadata")?;
@@ -24,7 +33,11 @@ impl Content {
             content.remove(name);
         }
         for name in ["labels", "annotations"] {
-            content.extend(metadata.get(name).map(|map| (name.to_owned(), map.clone())));
+            let mut map = metadata[name].as_object().cloned().unwrap_or_default();
+            map.remove(REVISION_ANNOTATION);
+            if !map.is_empty() {
+                content.insert(name.to_owned(), map.into());
+            }
         }
         Some(Self(content))
     }
@@ -35,12 +48,31 @@ impl Content {
     }
 }
 
-/// Returns true if stored Endpoints have a label or an annotation of their controller. Those of a Service without a selector lack them.
-pub fn is_of_endpoints_controller(value: &[u8]) -> bool {
+/// Returns true if a user has changed a value. For an object, that is a change of its content that is not the work of a controller.
+pub fn is_edit(old: &[u8], new: &[u8]) -> bool {
+    let Some(identity) = Identity::of(new) else {
+        return old != new;
+    };
+    if identity.has_controller || identity.is_terminating {
+        return false;
+    }
+    let (old, new) = (fields(old), fields(new));
+    let entries = |object: &Value| object["metadata"]["managedFields"].as_array().cloned();
+    let (known, mut written) = (entries(&old), entries(&new).unwrap_or_default());
+    written.retain(|entry| {
+        entry["subresource"] != "status" && !known.iter().flatten().any(|old| old == entry)
+    });
+    let is_of_controller = |entry: &Value| CONTROLLERS.iter().any(|name| entry["manager"] == *name);
+    let is_reaction = !written.is_empty() && written.iter().all(is_of_controller);
+    !is_reaction && Content::of_fields(old) != Content::of_fields(new)
+}
+
+/// Returns true if a stored object has a label or an annotation that begins with `start`.
+pub(crate) fn has_mark(value: &[u8], start: &str) -> bool {
     let metadata = &fields(value)["metadata"];
     let maps = ["labels", "annotations"].map(|name| metadata[name].as_object());
     let mut names = maps.into_iter().flatten().flat_map(Map::keys);
-    names.any(|name| name.starts_with("endpoints.kubernetes.io/"))
+    names.any(|name| name.starts_with(start))
 }
 
 /// Returns the fields of a stored object, or null if it cannot be read.
@@ -53,9 +85,15 @@ pub(crate) fn fields(value: &[u8]) -> Value {
         };
         let type_meta = bytes_field(envelope, 1)?;
         let text = |number| str::from_utf8(bytes_field(type_meta, number)?).ok();
-        let message = schema::message(text(1)?, text(2)?);
+        let (api_version, kind) = (text(1)?, text(2)?);
+        let message = schema::message(api_version, kind);
         let decoder = Decoder::new(UnknownFields::Opaque, left);
-        serde_json::to_value(decoder.object(message, bytes_field(envelope, 2)?)).ok()
+        let Node::Map(mut entries) = decoder.object(message, bytes_field(envelope, 2)?) else {
+            return None;
+        };
+        entries.push(("apiVersion".into(), Node::Text(api_version.into())));
+        entries.push(("kind".into(), Node::Text(kind.into())));
+        serde_json::to_value(Node::map(entries)).ok()
     };
     decode().unwrap_or_default()
 }

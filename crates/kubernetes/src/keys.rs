@@ -9,6 +9,8 @@ pub(crate) const SERVICES: &str = "services/specs";
 const EVENTS: &str = "events";
 /// A namespace that each API server creates, and that nobody can delete.
 const PERMANENT_NAMESPACE: &str = "kube-system";
+/// Longest name of a container.
+const NAME_BYTES_MAX: usize = 253;
 /// Most segments of an object's key after the prefix.
 const OBJECT_SEGMENTS_MAX: usize = 4;
 
@@ -60,10 +62,13 @@ impl Registry {
         let path = str::from_utf8(key)
             .ok()
             .filter(|path| path.starts_with('/'))?;
+        // Commands name the prefix.
+        let is_printable = |prefix: &&str| prefix.bytes().all(|byte| byte.is_ascii_graphic());
         let slashes = path.rmatch_indices('/').take(OBJECT_SEGMENTS_MAX).skip(1);
         let prefixes = slashes.map(|(slash, _)| &path[..=slash]);
         let permanent = Container::Namespace(PERMANENT_NAMESPACE.to_owned());
         prefixes
+            .filter(is_printable)
             .map(Self::new)
             .find(|registry| exists(registry.key_of(&permanent).as_bytes()))
     }
@@ -136,6 +141,15 @@ impl Registry {
     }
 }
 
+/// Returns true for a key that ends with `RESOURCE/NAMESPACE/NAME` of a workload. Controllers derive all of its status.
+pub fn is_workload(key: &[u8]) -> bool {
+    let resource = key.rsplit(|byte| *byte == b'/').nth(2);
+    matches!(
+        resource,
+        Some(b"cronjobs" | b"daemonsets" | b"deployments" | b"statefulsets")
+    )
+}
+
 impl ObjectKey<'_> {
     /// Returns true for an Event. These expire, and nothing depends on them.
     pub fn is_event(&self) -> bool {
@@ -144,29 +158,37 @@ impl ObjectKey<'_> {
 
     /// Returns the container that this object is.
     pub fn as_container(&self) -> Option<Container> {
-        let name = self.name.to_owned();
         match (self.resource, self.namespace) {
-            (NAMESPACES, None) => Some(Container::Namespace(name)),
-            (DEFINITIONS, None) => Some(Container::Definition(name)),
+            (NAMESPACES, None) => Container::Namespace(self.name.to_owned()).valid(),
+            (DEFINITIONS, None) => Container::Definition(self.name.to_owned()).valid(),
             _ => None,
         }
     }
 
     /// Returns its namespace.
     pub fn namespace(&self) -> Option<Container> {
-        Some(Container::Namespace(self.namespace?.to_owned()))
+        Container::Namespace(self.namespace?.to_owned()).valid()
     }
 
     /// Returns its definition, if it is a custom resource.
     pub fn definition(&self) -> Option<Container> {
         let (group, plural) = self.resource.split_once('/')?;
         let built_in = ["services", "apiextensions.k8s.io", "apiregistration.k8s.io"];
-        let is_custom = !built_in.contains(&group);
-        is_custom.then(|| Container::Definition(format!("{plural}.{group}")))
+        if built_in.contains(&group) {
+            return None;
+        }
+        Container::Definition(format!("{plural}.{group}")).valid()
     }
 }
 
 impl Container {
+    /// Returns it if Kubernetes allows its name. Any other name could forge the command in which it is printed.
+    pub fn valid(self) -> Option<Self> {
+        let is_allowed = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.');
+        let name = self.name();
+        ((1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed)).then_some(self)
+    }
+
     /// Returns its name.
     pub fn name(&self) -> &str {
         match self {

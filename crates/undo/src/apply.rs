@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use prost::Message as _;
-use quorate_kubernetes::Identity;
+use quorate_kubernetes::{Identity, Origin};
 use quorate_proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
@@ -73,8 +73,8 @@ pub async fn apply<S: Store>(
                     observer.written(1, revision);
                     endangered.extend(may_be_collected(object).then_some(object));
                 }
-                Err(Decision::Leave(Reason::ChangedMeanwhile)) if object.is_substitutable => {
-                    observer.revised(&object.key, &Decision::SkipDerived);
+                Err(Decision::Leave(reason @ Reason::ChangedMeanwhile)) => {
+                    observer.revised(&object.key, &Decision::leave(object.origin, reason));
                 }
                 Err(decision) => observer.revised(&object.key, &decision),
             }
@@ -157,7 +157,7 @@ fn may_be_collected(object: &Object) -> bool {
         .identity
         .as_ref()
         .is_none_or(|identity| !identity.owners.is_empty());
-    object.decision == Decision::Create && !object.is_substitutable && may_have_owner
+    object.decision == Decision::Create && object.origin == Origin::Data && may_have_owner
 }
 
 async fn has_stayed<S: Store>(store: &S, object: &Object) -> Result<bool, S::Error> {

@@ -1,5 +1,5 @@
 //! The decisions of an undo about each key, and its warnings, with their texts.
-use quorate_kubernetes::Encoding;
+use quorate_kubernetes::{Encoding, Origin};
 
 /// The effect of an undo on a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,6 +18,20 @@ pub enum Decision {
     SkipDerived,
     /// It stays as it is, so a part of the mistake is not undone.
     Leave(Reason),
+}
+
+impl Decision {
+    /// Returns the decision about a key that cannot be written. Nothing is lost if a controller makes a substitute.
+    pub(crate) fn leave(origin: Origin, reason: Reason) -> Self {
+        match origin {
+            Origin::Data => Self::Leave(reason),
+            Origin::Substitutable | Origin::Derived => Self::SkipDerived,
+        }
+    }
+
+    pub(crate) fn is_write(&self) -> bool {
+        matches!(self, Self::Create | Self::Change | Self::Delete)
+    }
 }
 
 /// The reason why a key is left, with the next step. Names in it are escaped.
@@ -39,7 +53,7 @@ pub enum Reason {
     HasLease,
     /// The API server never changes the UID of an object.
     #[error(
-        "another object has its name; to get the old one, delete that with kubectl, and rerun the command"
+        "another object has its name; to get the old one, delete that with kubectl and rerun the command, or apply its manifest"
     )]
     Displaced,
     /// The UID of an encrypted object cannot be read, and its key was created again. An earlier undo does that too.
@@ -60,11 +74,11 @@ pub enum Reason {
     UnknownEncoding(Encoding),
     /// The same holds for a version that the definition has dropped.
     #[error(
-        "its definition no longer has the version {0}; add that version again, and rerun the command"
+        "its definition no longer has the version {0}; add that version again and rerun the command, or adapt its manifest"
     )]
     UnknownVersion(String),
     /// Another object has its address.
-    #[error("its {address} now belongs to {holder}; create it again without that")]
+    #[error("its {address} now belongs to {holder}; apply its manifest, which lacks that")]
     AddressIsTaken {
         /// The address, with its kind.
         address: String,
@@ -79,6 +93,22 @@ pub enum Reason {
     /// The store has refused the write.
     #[error("{0}")]
     Refused(String),
+}
+
+impl Reason {
+    /// Returns true if the API server can still take the old object as a manifest.
+    #[must_use]
+    pub fn leaves_manifest(&self) -> bool {
+        matches!(
+            self,
+            Self::Displaced
+                | Self::OwnerIsLeft
+                | Self::UnknownEncoding(Encoding::Plain)
+                | Self::UnknownVersion(_)
+                | Self::AddressIsTaken { .. }
+                | Self::VolumeIsTaken(_)
+        )
+    }
 }
 
 /// Something that an operator must know before the undo. Keys and names in it are escaped.

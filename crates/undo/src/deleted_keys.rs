@@ -2,12 +2,15 @@
 //!
 //! A key comes back as it was just before its last deletion. Controllers dismantle an object of Kubernetes before they delete it. So
 //! that comes back as it was at the target, unless a user has changed it since, outside a deletion of its namespace or definition.
-use std::collections::BTreeMap;
+//! The objects that the garbage collector has deleted with their owners belong to the mistake, wherever they are.
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use bytes::Bytes;
-use quorate_insight::deletions;
-use quorate_kubernetes::{Container, Content, Encoding, Registry, is_terminating};
+use quorate_insight::acts;
+use quorate_insight::revisions::Revisions;
+use quorate_insight::selection::Selection;
+use quorate_kubernetes::{Container, Content, Encoding, Identity, Registry, is_terminating};
 use quorate_proto::mvccpb::KeyValue;
 
 use crate::change_file::{Change, ChangeFile};
@@ -17,12 +20,23 @@ use crate::{Difference, FileError, TemporaryFile};
 /// Most deletions of a key that are undone after a deletion was stopped. A controller that deletes it more often has a reason.
 const DELETIONS_MAX: usize = 2;
 
+/// The revisions whose deletions are undone.
+#[derive(Clone, Debug, Default)]
+pub struct Mistake {
+    /// The revision before the first one.
+    pub target: i64,
+    /// The last one, unless all up to the present count.
+    pub until: Option<i64>,
+    /// Those between the two that do not count.
+    pub except: Revisions,
+}
+
 /// The deletions that have been added so far.
 pub struct DeletedKeys {
     registry: Registry,
-    target: i64,
-    /// Last revision whose deletions are undone.
-    until: i64,
+    mistake: Mistake,
+    /// UIDs of the deleted objects that are not back.
+    owners: BTreeSet<String>,
     keys: BTreeMap<Bytes, Deleted>,
     /// The last versions that are newer than the target.
     file: ChangeFile,
@@ -33,14 +47,16 @@ pub struct DeletedKeys {
 /// The past of a key that was deleted.
 #[derive(Clone, Copy, Default)]
 struct Deleted {
-    /// Position of its last version in the file, if that is newer than the target.
+    /// Position of its last version in the file, unless the state at the target has that.
     position: Option<u64>,
     /// Number of its deletions that have begun after the target, or after the stop.
     count: usize,
     /// Revision in which the first of the deleted objects was created; 0 if that is unknown.
     first_created: i64,
-    /// True if it was created and deleted again after the last revision that is undone.
+    /// True if it was created and deleted again, in a revision that is not undone.
     is_deleted_again: bool,
+    /// Revision after which a write of it is no part of the mistake.
+    until: i64,
 }
 
 /// The deletions of namespaces and definitions that the undo has stopped.
@@ -51,50 +67,71 @@ struct Stopped {
 }
 
 impl DeletedKeys {
-    /// Begins with no deletions. Those after the revision `target` are undone, up to `until` if it is given.
+    /// Begins with no deletions.
     #[must_use]
-    pub fn new(
-        registry: Registry,
-        target: i64,
-        until: Option<i64>,
-        file: Box<dyn TemporaryFile>,
-    ) -> Self {
+    pub fn new(registry: Registry, mistake: Mistake, file: Box<dyn TemporaryFile>) -> Self {
         Self {
             registry,
-            target,
-            until: until.unwrap_or(i64::MAX),
+            mistake,
+            owners: BTreeSet::new(),
             keys: BTreeMap::new(),
             file: ChangeFile::new(file),
             stopped: None,
         }
     }
 
-    /// Takes in the next change of the selected keys after the target. The changes after `until` are needed too.
+    /// Takes in the next change after the target, up to the present. One outside `selection` counts only for an object with a deleted owner.
     ///
     /// # Errors
     /// The temporary file fails.
-    pub fn add(&mut self, change: deletions::Change) -> Result<(), FileError> {
+    pub fn add(&mut self, selection: &Selection, change: acts::Change) -> Result<(), FileError> {
         let object = self.registry.parse(&change.kv.key);
-        if !change.is_part_of_deletion() || object.is_some_and(|object| object.is_event()) {
+        if object.is_some_and(|object| object.is_event()) {
+            return Ok(());
+        }
+        let is_known = self.keys.contains_key(&change.kv.key);
+        if !change.is_part_of_deletion() {
+            if is_known && let Some(back) = Identity::of(&change.kv.value) {
+                self.owners.remove(&back.uid);
+            }
             return Ok(());
         }
         let begins_deletion = change.begins_deletion();
-        if change.kv.mod_revision > self.until {
+        let previous = change.previous.as_ref();
+        let identity = previous.and_then(|kv| Identity::of(&kv.value));
+        let revision = change.kv.mod_revision;
+        let is_selected = selection.contains(&change.kv.key);
+        // The garbage collector takes its time.
+        let until = self.mistake.until.filter(|_| is_selected);
+        let until = until.unwrap_or(i64::MAX);
+        let mut owners = identity.iter().flat_map(|identity| &identity.owners);
+        let is_mistake = match is_selected {
+            true => revision <= until && !self.mistake.except.contains(revision),
+            false => owners.any(|owner| self.owners.contains(owner)),
+        };
+        if !is_mistake {
             if let Some(deleted) = self.keys.get_mut(&change.kv.key) {
                 deleted.is_deleted_again |= begins_deletion;
             }
             return Ok(());
         }
+        self.owners.extend(identity.map(|identity| identity.uid));
         // A copy of the key lets go of the response that it came in.
         let key = Bytes::copy_from_slice(&change.kv.key);
         let first_created = change.previous.as_ref().map_or(0, |kv| kv.create_revision);
         let deleted = self.keys.entry(key).or_insert(Deleted {
             first_created,
+            until,
             ..Deleted::default()
         });
+        deleted.is_deleted_again &= !begins_deletion;
         deleted.count += usize::from(begins_deletion);
-        let is_newer = |kv: &KeyValue| begins_deletion && kv.mod_revision > self.target;
-        if let Some(last) = change.previous.filter(is_newer) {
+        // The state at the target has only the selected keys.
+        let is_needed = |kv: &KeyValue| kv.mod_revision > self.mistake.target || !is_selected;
+        if let Some(last) = change
+            .previous
+            .filter(|kv| begins_deletion && is_needed(kv))
+        {
             let stored = Change {
                 old: Some(last),
                 ..Change::default()
@@ -162,7 +199,7 @@ impl DeletedKeys {
         let is_written = !is_gone(now.as_ref())
             || now
                 .as_ref()
-                .is_some_and(|now| now.mod_revision > self.until);
+                .is_some_and(|now| now.mod_revision > deleted.until);
         // An object that has taken the name must be deleted before the old one can come back.
         let stays_deleted = deleted.is_deleted_again && Encoding::of(&old.value).is_none();
         let later = match &self.stopped {
@@ -173,7 +210,7 @@ impl DeletedKeys {
             _ if is_written || stays_deleted => Later::Changed,
             _ => Later::Untouched,
         };
-        let is_young = self.stopped.is_none() && old.create_revision > self.target;
+        let is_young = self.stopped.is_none() && old.create_revision > self.mistake.target;
         let difference = Difference::new(key, Some(old), now, later);
         Ok(difference.map(|difference| Difference {
             is_rewound,
@@ -203,11 +240,17 @@ impl DeletedKeys {
     ) -> Option<Difference> {
         let may_be_marked = self.stopped.is_none()
             && old.as_ref().is_some_and(is_opaque)
-            && now
-                .as_ref()
-                .is_some_and(|now| now.mod_revision <= self.until)
+            && now.as_ref().is_some_and(|now| {
+                self.mistake
+                    .until
+                    .is_none_or(|until| now.mod_revision <= until)
+            })
             && self.is_in_deleted_container(&key);
-        Difference::new(key, old, now, Later::Untouched).filter(|_| may_be_marked)
+        let difference = Difference::new(key, old, now, Later::Untouched)?;
+        may_be_marked.then_some(Difference {
+            is_rewound: true,
+            ..difference
+        })
     }
 }
 

@@ -1,6 +1,6 @@
 //! The difference that a mistake has made to one key.
 use bytes::Bytes;
-use quorate_kubernetes::{Encoding, Identity, is_terminating};
+use quorate_kubernetes::{Content, Encoding, Identity, is_edit, is_terminating, is_workload};
 use quorate_proto::mvccpb::KeyValue;
 
 /// A key that the mistake has changed, and that is not back yet. `None` stands for a key that does not exist.
@@ -44,7 +44,37 @@ impl Difference {
         if is_gone(mistaken) && is_back(old.as_ref(), now.as_ref()) {
             return None;
         }
-        Self::new(key, old, now, Later::Changed)
+        // Any other status may hold data.
+        let differs_only_in_status =
+            |earlier| is_workload(&key) && has_same_content(earlier, now.as_ref());
+        if differs_only_in_status(old.as_ref()) {
+            return None;
+        }
+        let later = match differs_only_in_status(mistaken) {
+            true => Later::Untouched,
+            false => Later::Changed,
+        };
+        Self::new(key, old, now, later)
+    }
+
+    /// Works like [`Self::of_changes`], if only the keys that a user has overwritten go back.
+    #[must_use]
+    pub fn of_edit(
+        key: Bytes,
+        old: Option<KeyValue>,
+        mistaken: Option<&KeyValue>,
+        now: Option<KeyValue>,
+    ) -> Option<Self> {
+        let (before, after) = old.as_ref().zip(mistaken)?;
+        let is_overwritten =
+            before.create_revision == after.create_revision && is_edit(&before.value, &after.value);
+        Self::of_changes(key, old, mistaken, now).filter(|_| is_overwritten)
+    }
+
+    /// Returns the version to go back to.
+    #[must_use]
+    pub fn into_old(self) -> Option<KeyValue> {
+        self.old
     }
 
     /// Compares a key with its version in a snapshot, if only missing keys come back.
@@ -96,6 +126,12 @@ pub(crate) fn is_back(old: Option<&KeyValue>, now: Option<&KeyValue>) -> bool {
         (Some(old), Some(now)) => old.uid == now.uid && !now.is_terminating,
         _ => false,
     }
+}
+
+/// Returns true for two versions of one object of Kubernetes that differ only in its status.
+fn has_same_content(earlier: Option<&KeyValue>, now: Option<&KeyValue>) -> bool {
+    let read = |kv: Option<&KeyValue>| Identity::of(&kv?.value).zip(Content::of(&kv?.value));
+    read(earlier).is_some_and(|earlier| Some(earlier) == read(now))
 }
 
 /// Returns true if `old` is an object of Kubernetes, and `now` may be another one with its name.

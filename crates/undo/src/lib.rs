@@ -24,7 +24,7 @@ mod store;
 pub use apply::{Observer, apply};
 pub use change_file::{FileError, TemporaryFile};
 pub use decision::{Decision, Reason, Warning};
-pub use deleted_keys::DeletedKeys;
+pub use deleted_keys::{DeletedKeys, Mistake};
 pub use difference::Difference;
 pub use plan::{Options, Plan, Planner};
 pub use store::{Sent, Store};

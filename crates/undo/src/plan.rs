@@ -7,9 +7,8 @@ mod order;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_insight::text::escape;
-use quorate_kubernetes::{Container, Encoding, Registry, is_terminating};
+use quorate_kubernetes::{Container, Encoding, Origin, Registry, is_terminating};
 
-use self::keys::Origin;
 use self::objects::Checker;
 pub(crate) use self::objects::Object;
 pub(crate) use self::order::order;
@@ -90,17 +89,14 @@ impl<'a, S: Store> Planner<'a, S> {
             return Ok(());
         }
         // The key of a namespace comes before those of its pods.
-        let origin = Origin::of(registry, difference.either(), &self.plan.stopped);
+        let origin = keys::origin_of(registry, difference.either(), &self.plan.stopped);
         let mut decision = keys::decide(self.options, &difference, origin);
         let lease = difference.old.as_ref().map_or(0, |old| old.lease);
         if matches!(decision, Decision::Create | Decision::Change) && !self.has_lease(lease).await?
         {
             decision = Decision::SkipExpired;
         }
-        if !matches!(
-            decision,
-            Decision::Create | Decision::Change | Decision::Delete
-        ) {
+        if !decision.is_write() {
             if matches!(decision, Decision::Leave(_)) {
                 self.left_uids.extend(objects::missing_uid(&difference));
             }
@@ -147,11 +143,11 @@ impl<'a, S: Store> Planner<'a, S> {
         for object in &plan.objects {
             list(&object.key, &object.decision);
         }
-        plan.objects.retain(Object::is_written);
+        plan.objects.retain(|object| object.decision.is_write());
         for object in plan
             .objects
             .iter()
-            .filter(|object| object.is_rewound && !object.is_substitutable)
+            .filter(|object| object.is_rewound && object.origin == Origin::Data)
         {
             plan.warnings.insert(Warning::Rewound(escape(&object.key)));
         }

@@ -1,12 +1,11 @@
 //! Calls about the deleted keys whose history is not compacted yet.
-use quorate_insight::deletions::{Change, Deletion, Deletions};
+use quorate_insight::acts::{Act, Acts, Before, Change, Kind, Step, hash_of};
 use quorate_insight::operator::{DeletedKey, DeletedKeysRequest, DeletedKeysResponse};
 use quorate_insight::query::{self, Failure};
 use quorate_insight::selection::Selection;
-use quorate_insight::service::HistoryRequest;
+use quorate_insight::service::HistoryResponse;
 use quorate_insight::text::escape;
-use quorate_insight::undo::beginning_of_last_change;
-use quorate_proto::mvccpb::KeyValue;
+use quorate_kubernetes::Registry;
 use serde_json::{Value as Json, json};
 
 use super::keys::after;
@@ -18,8 +17,6 @@ const KEPT_BYTES_MAX: usize = 4 * LIST_BYTES_MAX;
 /// Most deletions that a preview has, and most keys that it names of each.
 const DELETIONS_MAX: usize = 3;
 const NAMED_KEYS_MAX: usize = 10;
-/// Number of the versions of a key in which the beginning of its deletion is sought.
-const VERSIONS_MAX: usize = 8;
 
 async fn page(
     cluster: &impl Cluster,
@@ -72,24 +69,24 @@ pub(super) async fn preview(cluster: &impl Cluster, prefix: &[u8]) -> Result<Jso
         return Ok(json!({"deletions": [], "is_complete": false}));
     };
     keys.sort_by_key(|deleted| deleted.revision);
-    let within = Selection::Prefix(prefix.to_vec());
+    let past = query::past(cluster, &query::prefix_request(prefix).key).await?;
     let mut shown = Vec::new();
-    for mut deletion in last_deletions(&keys) {
-        // Kubernetes marks most objects as terminating before it deletes them.
-        let marked = beginning_of_deletion(cluster, &deletion.first_key).await?;
-        deletion.first_revision = marked.unwrap_or(deletion.first_revision);
-        let selection = deletion.selection(&within);
+    for deletion in last_deletions(prefix, &keys, &past) {
         let revisions = deletion.first_revision..=deletion.last_revision;
+        let others = deletion.others.clone().unwrap_or_default();
         let is_its_key = |deleted: &&DeletedKey| {
-            revisions.contains(&deleted.revision) && selection.contains(&deleted.key)
+            revisions.contains(&deleted.revision)
+                && !others.contains(deleted.revision)
+                && deletion.selection.contains(&deleted.key)
         };
+        let has_history = deletion.first_revision > past.compact_revision;
         let named = keys.iter().filter(is_its_key).take(NAMED_KEYS_MAX);
         shown.push(json!({
             "unix_ms": deletion.unix_ms,
             "revisions": deletion.revisions(),
             "keys": deletion.keys,
             "first_keys": Vec::from_iter(named.map(|deleted| key_text(&deleted.key))),
-            "command": deletion.undo_command(&within),
+            "command": deletion.undo_command().filter(|_| has_history),
         }));
     }
     Ok(json!({"deletions": shown, "is_complete": true}))
@@ -121,42 +118,47 @@ async fn read_all(
 }
 
 /// Joins keys into deletions, and returns the last ones, the newest first. The keys are in the order of their revisions.
-fn last_deletions(keys: &[DeletedKey]) -> Vec<Deletion> {
-    let mut open = Deletions::default();
-    let mut all = Vec::new();
+fn last_deletions(prefix: &[u8], keys: &[DeletedKey], past: &HistoryResponse) -> Vec<Act> {
+    let registry = Registry::default();
+    let mut steps = Vec::new();
     for revision in keys.chunk_by(|a, b| a.revision == b.revision) {
-        let mut changes = Vec::from_iter(revision.iter().map(change_of));
-        Change::mark_bulk(&mut changes);
-        all.extend(changes.iter().filter_map(|change| open.add(change)));
+        let leases = Vec::from_iter(revision.iter().map(|deleted| deleted.lease));
+        let is_bulk = Change::is_bulk_of(&leases);
+        for deleted in revision {
+            if deleted.lease == 0 || is_bulk {
+                steps.extend(steps_of(deleted, is_bulk, past));
+            }
+        }
     }
+    steps.sort_by_key(|step| step.revision);
+    let mut open = Acts::new(Kind::Deletion, registry, Selection::Prefix(prefix.to_vec()));
+    let mut all = Vec::from_iter(steps.iter().flat_map(|step| open.add_step(step)));
     all.extend(open.take_if(|_| true));
     all.sort_by_key(|deletion| std::cmp::Reverse(deletion.last_revision));
     all.truncate(DELETIONS_MAX);
     all
 }
 
-fn change_of(deleted: &DeletedKey) -> Change {
-    let kv = KeyValue {
+/// Returns the deletion of a key, after its mark if it had one. Its name stands for its UID.
+fn steps_of(deleted: &DeletedKey, is_bulk: bool, past: &HistoryResponse) -> Vec<Step> {
+    let step = |revision, before| Step {
         key: deleted.key.clone().into(),
-        mod_revision: deleted.revision,
-        ..KeyValue::default()
+        count: 1,
+        revision,
+        unix_ms: past.times.of(revision),
+        user: past.users.of(revision),
+        is_deletion: revision == deleted.revision,
+        is_bulk,
+        before,
+        is_skipped: deleted.lease != 0,
+        uid: Some(hash_of(&deleted.key)),
+        ..Step::default()
     };
-    Change {
-        kv,
-        unix_ms: Some(deleted.unix_ms).filter(|ms| *ms > 0),
-        ..Change::default()
+    match deleted.marked_revision {
+        marked if marked > 0 && !is_bulk => vec![
+            step(marked, Before::Intact),
+            step(deleted.revision, Before::Terminating),
+        ],
+        _ => vec![step(deleted.revision, Before::Intact)],
     }
-}
-
-async fn beginning_of_deletion(cluster: &impl Cluster, key: &[u8]) -> Result<Option<i64>, Failure> {
-    let request = HistoryRequest {
-        key: escape(key),
-        limit: VERSIONS_MAX,
-        is_brief: true,
-        ..HistoryRequest::default()
-    };
-    let versions = query::history(cluster, &request).await?.versions;
-    // The key may have been created again in the meantime.
-    let is_deleted = versions.first().is_some_and(|last| last.version == 0);
-    Ok(beginning_of_last_change(&versions).filter(|_| is_deleted))
 }

@@ -56,6 +56,14 @@ const ONLY_DELETED: Flag = Flag::boolean(
     "only-deleted",
     "only bring back deleted keys, and leave other changes alone",
 );
+const ONLY_CHANGED: Flag = Flag::boolean(
+    "only-changed",
+    "only bring back overwritten values, and neither create nor delete keys",
+);
+const EXCEPT_REVISIONS: Flag = Flag::text(
+    "except-revisions",
+    "with --only-deleted, leave out the deletions in these revisions, such as 81,95-97",
+);
 const PREFIX: Flag = Flag::boolean("prefix", "select all keys with this prefix");
 const SINCE: Flag = Flag::new(
     "since",
@@ -158,8 +166,10 @@ pub(super) const ROLLBACK: Command = top_level_command(
             DRY_RUN,
             ETCD_PREFIX,
             EXACT,
+            EXCEPT_REVISIONS,
             FROM_SNAPSHOT,
             NAMESPACE,
+            ONLY_CHANGED,
             ONLY_DELETED,
             PREFIX_HEX,
             SKIP_DIGEST_CHECK,

@@ -55,7 +55,7 @@ pub(super) const SLOW: Command = top_level_command(
 pub(super) const EVENTS: Command = top_level_command(
     CLUSTER,
     "events [options]",
-    "Shows elections, restarts, alarms, repairs, membership changes and large deletions",
+    "Shows elections, restarts, alarms, repairs, membership changes, large deletions and mass changes",
     &[
         Flag::new("limit", Kind::Int, "200", "maximum number of events"),
         Flag::new(

@@ -23,6 +23,7 @@ mod lock;
 mod ls;
 mod member;
 mod mirror;
+mod neighbours;
 mod offline;
 mod past;
 mod process_tree;

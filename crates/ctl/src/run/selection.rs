@@ -26,14 +26,9 @@ pub(super) fn container(flags: &Flags, has_other: bool) -> Outcome<Option<Select
             ));
         }
     };
-    let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-.".contains(c);
-    let name = container.name();
-    if name.is_empty() || !name.chars().all(is_allowed) {
-        let flag = container.kind();
-        return Err(Failure::bad_args(format!(
-            "--{flag} needs one name as kubectl shows it, not {name:?}"
-        )));
-    }
+    let (flag, name) = (container.kind(), container.name());
+    let problem = format!("--{flag} needs one name as kubectl shows it, not {name:?}");
+    let container = container.valid().ok_or(Failure::bad_args(problem))?;
     Ok(Some(Selection::Container(registry(flags), container)))
 }
 

@@ -25,7 +25,7 @@ pub struct Event {
     /// Time in milliseconds since 1970, by the clock of the first member that has seen it.
     #[prost(uint64, tag = "1")]
     pub unix_ms: u64,
-    /// One of start, stop, election, alarm, member, repair, restore, deletion and shadow. Later releases may add others.
+    /// One of start, stop, election, alarm, member, repair, restore, deletion, change and shadow. Later releases may add others.
     #[prost(string, tag = "2")]
     pub kind: ::prost::alloc::string::String,
     /// A sentence for people. Its words may change.
@@ -40,7 +40,7 @@ pub struct Event {
     /// Name that all members give to it; empty if only one can see it.
     #[prost(string, tag = "6")]
     pub id: ::prost::alloc::string::String,
-    /// Extent of a deletion, unless an earlier release has recorded it.
+    /// Extent of a deletion or a change, unless an earlier release has recorded it.
     #[prost(message, optional, tag = "7")]
     pub deletion: ::core::option::Option<DeletionExtent>,
 }
@@ -62,6 +62,9 @@ pub struct DeletionExtent {
     /// Those numbers by prefix. If there are many prefixes, some are missing.
     #[prost(message, repeated, tag = "5")]
     pub prefixes: ::prost::alloc::vec::Vec<DeletedPrefix>,
+    /// The key with which it began, escaped like a prefix. A long one is cut.
+    #[prost(string, tag = "6")]
+    pub first_key: ::prost::alloc::string::String,
 }
 #[derive(serde::Serialize, serde::Deserialize)]
 #[serde(default)]
@@ -201,6 +204,12 @@ pub struct DeletedKey {
     /// Its approximate time in milliseconds since 1970; 0 if the member does not know it.
     #[prost(uint64, tag = "3")]
     pub unix_ms: u64,
+    /// The lease that it had, or 0.
+    #[prost(int64, tag = "4")]
+    pub lease: i64,
+    /// Revision that had marked it for deletion, if it was such an object of Kubernetes; else 0.
+    #[prost(int64, tag = "5")]
+    pub marked_revision: i64,
 }
 #[derive(serde::Serialize, serde::Deserialize)]
 #[serde(default)]

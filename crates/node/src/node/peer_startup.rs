@@ -14,7 +14,7 @@ use super::peer_service::PeerService;
 use super::topics::Topics;
 use crate::config::{Config, Gate, url_texts};
 use crate::error::StartError;
-use crate::extras::insight::{RevisionLog, SharedInsight, deletions};
+use crate::extras::insight::{RevisionLog, SharedInsight, acts};
 use crate::extras::root_user::RootUser;
 use crate::healing::comparison::Comparer;
 use crate::healing::hash_checks::{self, HashChecker};
@@ -225,7 +225,7 @@ fn start_tasks(config: &Config, peers: &Peers, topics: &Topics, checker: HashChe
     );
     if RevisionLog::is_wanted(config) {
         let period = tasks::DELETIONS.period;
-        let record = deletions::record(client(), topics.insight.clone(), period);
+        let record = acts::record(client(), topics.insight.clone(), period);
         cluster.start(tasks::DELETIONS, record);
     }
     let recorder = topics.insight.recorder.clone();

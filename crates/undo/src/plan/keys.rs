@@ -7,50 +7,22 @@
 //! | belongs to another object of Kubernetes now | left |
 //! | was changed after the mistake | left |
 //! | would be deleted past its finalizers | left |
-use quorate_kubernetes::{Container, Content, Identity, Registry, is_of_endpoints_controller};
+use quorate_kubernetes::{Container, Identity, Origin, Registry};
 use quorate_proto::mvccpb::KeyValue;
 
 use crate::difference::{Later, is_displaced, is_opaque};
 use crate::{Decision, Difference, Options, Reason};
 
-/// The way in which Kubernetes replaces a missing object.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Origin {
-    /// It does not: the object holds data.
-    Data,
-    /// A controller creates an equal one, but a rollout or a token may need the old one. The old one comes back unless it has a substitute.
-    Substitutable,
-    /// A controller creates a new one, and the old one describes something that no longer exists.
-    Derived,
-}
-
-impl Origin {
-    /// Returns the origin of an object. `stopped` has the namespaces whose running deletion the undo stops.
-    pub(super) fn of(registry: &Registry, kv: &KeyValue, stopped: &[Container]) -> Self {
-        let Some(key) = registry.parse(&kv.key) else {
-            return Self::Data;
-        };
-        let Some(identity) = Identity::of(&kv.value) else {
-            return Self::Data;
-        };
-        let is_empty = || Content::of(&kv.value).is_some_and(|content| content.is_empty());
-        let is_stopped = key
-            .namespace()
-            .is_some_and(|namespace| stopped.contains(&namespace));
-        match (key.resource, key.name) {
-            // The controller has tried to replace the pod while that was forbidden, and now waits to see one.
-            ("pods", _) if identity.has_controller && is_stopped => Self::Substitutable,
-            ("leases", _) | ("configmaps", "kube-root-ca.crt") => Self::Derived,
-            ("pods" | "endpointslices", _) if identity.has_controller => Self::Derived,
-            ("replicasets" | "controllerrevisions", _) if identity.has_controller => {
-                Self::Substitutable
-            }
-            ("serviceaccounts", "default") if is_empty() => Self::Substitutable,
-            ("services/endpoints", _) if is_of_endpoints_controller(&kv.value) => {
-                Self::Substitutable
-            }
-            _ => Self::Data,
+/// Returns the origin of an object. `stopped` has the namespaces whose running deletion the undo stops.
+pub(super) fn origin_of(registry: &Registry, kv: &KeyValue, stopped: &[Container]) -> Origin {
+    let pod = registry.parse(&kv.key).filter(|key| key.resource == "pods");
+    let namespace = pod.and_then(|pod| pod.namespace());
+    match registry.origin(&kv.key, &kv.value) {
+        // The controller has tried to replace the pod while that was forbidden, and now waits to see one.
+        Origin::Derived if namespace.is_some_and(|own| stopped.contains(&own)) => {
+            Origin::Substitutable
         }
+        origin => origin,
     }
 }
 
@@ -87,10 +59,7 @@ pub(super) fn decide(options: &Options, difference: &Difference, origin: Origin)
         (Some(_), Some(_)) => return Decision::Change,
         (Some(_), None) => return Decision::Create,
     };
-    match origin {
-        Origin::Substitutable => Decision::SkipDerived,
-        _ => Decision::Leave(reason),
-    }
+    Decision::leave(origin, reason)
 }
 
 /// Returns true if Kubernetes may do more for the deletion of an object than to delete its key.

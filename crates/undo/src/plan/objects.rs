@@ -12,11 +12,10 @@ use bytes::Bytes;
 use quorate_insight::selection::Selection;
 use quorate_insight::text::{escape, escape_start};
 use quorate_kubernetes::{
-    Container, Effect, Encoding, Identity, Need, Registry, Volume, versions_of_definition,
+    Container, Effect, Encoding, Identity, Need, Origin, Registry, Volume, versions_of_definition,
 };
 use quorate_proto::mvccpb::KeyValue;
 
-use super::keys::Origin;
 use crate::difference::is_back;
 use crate::store::{Lookup, look_up, scan};
 use crate::{Decision, Difference, Options, Plan, Reason, Store, Warning};
@@ -32,8 +31,7 @@ pub(crate) struct Object {
     /// `None` if its metadata cannot be read.
     pub(crate) identity: Option<Identity>,
     pub(crate) decision: Decision,
-    /// True if it does not matter whether it or a controller's substitute exists in the end.
-    pub(crate) is_substitutable: bool,
+    pub(crate) origin: Origin,
     pub(super) role: Role,
     pub(super) namespace: Option<Container>,
     pub(super) is_rewound: bool,
@@ -77,7 +75,7 @@ impl Object {
             key: Bytes::copy_from_slice(&difference.key),
             position,
             identity: Identity::of(&difference.either().value),
-            is_substitutable: origin == Origin::Substitutable,
+            origin,
             role,
             namespace: key.and_then(|key| key.namespace()),
             is_rewound: difference.is_rewound,
@@ -85,18 +83,8 @@ impl Object {
         }
     }
 
-    pub(super) fn is_written(&self) -> bool {
-        matches!(
-            self.decision,
-            Decision::Create | Decision::Change | Decision::Delete
-        )
-    }
-
     fn leave(&mut self, reason: Reason) {
-        self.decision = match self.is_substitutable {
-            true => Decision::SkipDerived,
-            false => Decision::Leave(reason),
-        };
+        self.decision = Decision::leave(self.origin, reason);
     }
 }
 
@@ -116,6 +104,8 @@ pub(super) struct Checker<'a, S> {
     readable: BTreeMap<(String, Encoding), bool>,
     /// For the prefix of a resource, the addresses of its current objects with their keys.
     addresses: BTreeMap<String, BTreeMap<String, Bytes>>,
+    /// The results of [`Self::versions_of`].
+    versions: BTreeMap<String, Option<Vec<String>>>,
     containers: BTreeSet<Container>,
 }
 
@@ -127,6 +117,7 @@ impl<'a, S: Store> Checker<'a, S> {
             plan,
             readable: BTreeMap::new(),
             addresses: BTreeMap::new(),
+            versions: BTreeMap::new(),
             containers: BTreeSet::new(),
         }
     }
@@ -157,7 +148,7 @@ impl<'a, S: Store> Checker<'a, S> {
     /// Returns the version that is written for an object, if any is.
     fn old_version(&mut self, index: usize) -> Result<Option<KeyValue>, S::Error> {
         let object = &self.plan.objects[index];
-        if !object.is_written() {
+        if !object.decision.is_write() {
             return Ok(None);
         }
         Ok(self.plan.file.read_at(object.position)?.old)
@@ -169,7 +160,7 @@ impl<'a, S: Store> Checker<'a, S> {
         let index = objects
             .binary_search_by(|object| object.key[..].cmp(key))
             .ok()?;
-        objects[index].is_written().then_some(index)
+        objects[index].decision.is_write().then_some(index)
     }
 
     /// Returns a key as it will be after the undo. Warns if the user may not read it.
@@ -203,10 +194,8 @@ impl<'a, S: Store> Checker<'a, S> {
                     name: version,
                     definition,
                 } => {
-                    if let Lookup::Found(definition) = self.future(&definition).await?
-                        && Identity::of(&definition.value).is_some()
-                        && !versions_of_definition(&definition.value).contains(&version)
-                    {
+                    let versions = self.versions_of(definition).await?;
+                    if versions.is_some_and(|versions| !versions.contains(&version)) {
                         return Ok(Some(Reason::UnknownVersion(name(&version))));
                     }
                 }
@@ -230,6 +219,20 @@ impl<'a, S: Store> Checker<'a, S> {
             }
         }
         Ok(None)
+    }
+
+    /// Returns the versions that the definition with a key will have, if it can be read.
+    async fn versions_of(&mut self, key: String) -> Result<Option<&Vec<String>>, S::Error> {
+        if !self.versions.contains_key(&key) {
+            let versions = match self.future(&key).await? {
+                Lookup::Found(kv) => {
+                    Identity::of(&kv.value).map(|_| versions_of_definition(&kv.value))
+                }
+                Lookup::Missing | Lookup::Hidden => None,
+            };
+            self.versions.insert(key.clone(), versions);
+        }
+        Ok(self.versions[&key].as_ref())
     }
 
     /// Returns true if a current object of a resource has an encoding. A resource without objects is taken to be unencrypted.
@@ -351,7 +354,7 @@ fn skip_pods_of_created_owners(objects: &mut [Object]) {
     );
     for pod in objects
         .iter_mut()
-        .filter(|object| object.role == Role::Pod && object.is_substitutable)
+        .filter(|object| object.role == Role::Pod && object.origin == Origin::Substitutable)
     {
         let mut owners = pod.identity.iter().flat_map(|identity| &identity.owners);
         if owners.any(|owner| uids.contains(owner)) {
@@ -371,7 +374,7 @@ fn leave_orphans(objects: &mut [Object], left_uids: &mut BTreeSet<String>) {
     left_uids.extend(
         objects
             .iter()
-            .filter(|object| !object.is_written())
+            .filter(|object| !object.decision.is_write())
             .filter_map(uid),
     );
     let mut has_grown = !left_uids.is_empty();

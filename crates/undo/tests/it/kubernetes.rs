@@ -1,5 +1,6 @@
 //! The rules for objects of Kubernetes.
-use quorate_kubernetes::Encoding;
+use quorate_insight::selection::Selection;
+use quorate_kubernetes::{Container, Encoding, Registry};
 use quorate_undo::{Decision, Reason, Warning};
 
 use crate::memory::{Fault, Memory};
@@ -131,10 +132,12 @@ fn object_comes_back_without_the_reactions_of_controllers() {
     assert!(!cluster.value("namespaces/n").contains("deletionTimestamp"));
     assert!(cluster.value("secrets/n/stuck").ends_with("intact"));
     let job = key("jobs/n/j");
-    assert_eq!(
-        told.warnings,
-        [Warning::Rewound(job.clone()), Warning::JobRuns(job)].into()
-    );
+    let expected = [
+        Warning::Rewound(job.clone()),
+        Warning::Rewound(key("secrets/n/stuck")),
+        Warning::JobRuns(job),
+    ];
+    assert_eq!(told.warnings, expected.into());
 }
 
 #[test]
@@ -392,4 +395,74 @@ fn new_default_account_replaces_only_an_empty_one() {
         cluster.put_value(path, r#"{"metadata":{"uid":"new"}}"#);
         assert_eq!(decision(&cluster.undo(), path), &expected);
     }
+}
+
+#[test]
+fn definition_brings_back_what_the_garbage_collector_took_later() {
+    let mut cluster = Cluster::default();
+    let (widget, owned, other) = ("a.io/widgets/n/w", "secrets/n/owned", "secrets/n/other");
+    for path in ["namespaces/n", DEFINITION, widget] {
+        cluster.put(path, "", "");
+    }
+    cluster.put(owned, &controlled_by(widget), "");
+    cluster.put("configmaps/n/c", &controlled_by(owned), "");
+    cluster.put(other, &controlled_by("another"), "");
+    cluster.delete_by_mistake(&[widget, DEFINITION]);
+    for path in [owned, other, "configmaps/n/c"] {
+        cluster.delete(path);
+    }
+    let definition = Container::Definition("widgets.a.io".to_owned());
+    cluster.undo.selection = Some(Selection::Container(Registry::default(), definition));
+    cluster.undo();
+    let expected = [DEFINITION, widget, owned, "configmaps/n/c"];
+    assert_eq!(cluster.written(), expected);
+    // Once its owner is back, the deletion of an object is another act.
+    cluster.put("secrets/n/later", &controlled_by(widget), "");
+    cluster.delete("secrets/n/later");
+    cluster.undo();
+    assert_eq!(cluster.written(), expected);
+}
+
+#[test]
+fn deletions_in_excepted_revisions_stay() {
+    let mut cluster = Cluster::default();
+    let paths = ["secrets/n/a", "secrets/n/b", "secrets/n/c"];
+    for path in paths {
+        cluster.put(path, "", "");
+    }
+    cluster.delete_by_mistake(&paths);
+    cluster.undo.except = (cluster.undo.options.target + 2)
+        .to_string()
+        .parse()
+        .unwrap();
+    cluster.undo();
+    assert_eq!(cluster.written(), [paths[0], paths[2]]);
+}
+
+#[test]
+fn mass_change_goes_back_past_later_statuses_and_spares_all_else() {
+    let mut cluster = Cluster::default();
+    let put = |cluster: &Cluster, name: &str, replicas: u32, status: u32| {
+        let fields = format!(r#","kind":"Deployment","spec":{replicas},"status":{status}"#);
+        cluster.put(&format!("deployments/n/{name}"), "", &fields);
+    };
+    for name in ["scaled", "scaled-again", "busy", "deleted"] {
+        put(&cluster, name, 3, 3);
+    }
+    cluster.begin_mistake();
+    put(&cluster, "scaled", 0, 3);
+    put(&cluster, "busy", 3, 2);
+    put(&cluster, "new", 1, 0);
+    cluster.delete("deployments/n/deleted");
+    put(&cluster, "scaled-again", 0, 3);
+    cluster.undo.until = Some(cluster.memory.data.borrow().revision);
+    cluster.undo.only_changed = true;
+    put(&cluster, "scaled", 0, 0);
+    put(&cluster, "scaled-again", 5, 0);
+    let told = cluster.undo();
+    let left = Decision::Leave(Reason::ChangedLater);
+    assert_eq!(decision(&told, "deployments/n/scaled-again"), &left);
+    put(&cluster, "scaled", 3, 1);
+    assert_eq!(cluster.undo().preview.len(), 1);
+    assert_eq!(cluster.written(), ["deployments/n/scaled"]);
 }

@@ -5,8 +5,11 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
+use quorate_insight::revisions::Revisions;
+use quorate_insight::selection::Selection;
 use quorate_undo::{
-    Decision, DeletedKeys, Difference, Observer, Options, Planner, TemporaryFile, Warning, apply,
+    Decision, DeletedKeys, Difference, Mistake, Observer, Options, Planner, TemporaryFile, Warning,
+    apply,
 };
 
 use crate::memory::{Ended, Memory};
@@ -17,6 +20,10 @@ pub(crate) struct Undo {
     pub(crate) options: Options,
     pub(crate) until: Option<i64>,
     pub(crate) only_deleted: bool,
+    pub(crate) only_changed: bool,
+    pub(crate) except: Revisions,
+    /// The keys whose deletions are undone, unless all are.
+    pub(crate) selection: Option<Selection>,
 }
 
 /// All that an undo has told its user.
@@ -77,22 +84,31 @@ impl Undo {
     fn differences(&self, memory: &Memory) -> Vec<Difference> {
         let data = memory.data.borrow();
         let target = self.options.target;
-        let mut deleted =
-            DeletedKeys::new(self.options.registry.clone(), target, self.until, file());
+        let mistake = Mistake {
+            target,
+            until: self.until,
+            except: self.except.clone(),
+        };
+        let mut deleted = DeletedKeys::new(self.options.registry.clone(), mistake, file());
+        let all = Selection::Prefix(Vec::new());
+        let selection = self.selection.as_ref().unwrap_or(&all);
         for change in data
             .history
             .iter()
             .filter(|change| change.kv.mod_revision > target)
         {
-            deleted.add(change.clone()).unwrap();
+            deleted.add(selection, change.clone()).unwrap();
         }
         let old = data.at(target);
         let mistaken = data.at(self.until.unwrap_or(data.revision));
         let keys = BTreeSet::from_iter(data.history.iter().map(|change| change.kv.key.clone()));
         let compare = |key: Bytes| {
-            let old = old.get(&key).cloned();
+            let old = old.get(&key).filter(|_| selection.contains(&key)).cloned();
             let now = data.keys.get(&key).cloned();
             match self.only_deleted {
+                false if self.only_changed => {
+                    Difference::of_edit(key.clone(), old, mistaken.get(&key), now)
+                }
                 true => deleted.compare(key, old, now).unwrap(),
                 false => Difference::of_changes(key.clone(), old, mistaken.get(&key), now),
             }

@@ -2,7 +2,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use quorate_insight::deletions::Change;
+use quorate_insight::acts::Change;
 use quorate_kubernetes::Identity;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_random::SplitMix64;
@@ -73,6 +73,7 @@ impl Case {
             options,
             until: random.one_in(2).then_some(end),
             only_deleted: random.one_in(2),
+            ..Undo::default()
         };
         let memory = Memory {
             data: data.into(),

@@ -7,8 +7,8 @@ use quorate_integration_tests::{Binary, Ctl, ServerSetup, ctl};
 use serde_json::json;
 
 use super::undo::{delete, keys, paste, put, txn};
-use super::{base64, enable_auth, gateway, run};
-use crate::assertions::assert_has;
+use super::{base64, enable_auth, gateway, run, token};
+use crate::assertions::{assert_has, assert_lacks};
 use crate::healing::site::{ALL, Site};
 use crate::launch::{new_member, quorate, start_member};
 use crate::machine::share_machine;
@@ -37,7 +37,7 @@ fn events_of_a_cluster_appear_once_and_outlast_a_crash_of_all() {
         "m1 started after an unclean shutdown",
         "was added as a learner at http://127.0.0.1:1",
         "deleted 2 keys in revision 5: /a/*",
-        "to undo it: quoratectl rollback '/a/' --to-revision 4",
+        "to undo it: quoratectl undo '/a/' --only-deleted --to-revision 4",
         "the NOSPACE alarm on m2 was raised",
     ];
     assert_eq!(
@@ -173,7 +173,100 @@ fn range_of_keys_with_several_leases_is_an_event() {
         run(&endpoint, &[&format!("put /services/{id} v --lease {id}")]);
     }
     run(&endpoint, &["del --prefix /services/"]);
-    event_and_command(&endpoint, "deleted 2 keys in revision 4: /services/*");
+    wait_for("deleted 2 keys in revision 4: /services/*", || {
+        ctl(&endpoint, "events")
+    });
+    assert_lacks(&ctl(&endpoint, "events"), "to undo it");
+}
+
+#[test]
+fn command_of_an_event_leaves_the_deletion_of_another_user_on_another_member() {
+    let _turn = share_machine();
+    let site = Site::with_data(&["--bcrypt-cost=4"]);
+    let endpoint = site.endpoint(0);
+    let order = |number| format!("/alice/orders/{number}");
+    txn(&endpoint, (0..120).map(|number| put(order(number))));
+    let expected = keys(&endpoint);
+    txn(&endpoint, [put("/alice/orders/revoked")]);
+    enable_auth(&endpoint);
+    let [alice, root] = ["alice", "root"].map(|name| token(&endpoint, name));
+    let delete = |member, token: &str, key: &str| {
+        let body = json!({"key": base64(key)});
+        gateway(&site.endpoint(member), "kv/deleterange", token, &body);
+    };
+    for number in 0..120 {
+        delete(0, &alice, &order(number));
+        if number == 60 {
+            delete(1, &root, "/alice/orders/revoked");
+        }
+    }
+    let events = || site.ctl(2, "--user=root:sesame events");
+    wait_for("deleted 120 keys", events);
+    let events = events();
+    assert_eq!(
+        events.matches("  deletion  alice at ").count(),
+        1,
+        "{events}"
+    );
+    let (_, command) = events.rsplit_once("to undo it: ").unwrap();
+    let (command, _) = command.split_once(" --endpoints").unwrap();
+    let history = site.ctl(2, "--user=alice:sesame history --prefix /alice/");
+    assert_has(&history, &[command, "deleted /alice/orders/revoked"]);
+    run(&endpoint, &["--user=root:sesame auth disable"]);
+    paste(&endpoint, command);
+    assert_eq!(keys(&endpoint), expected);
+}
+
+#[test]
+fn deletions_before_and_after_a_restart_are_not_joined() {
+    let (setup, mut server) = start_member(&[]);
+    let endpoint = setup.endpoint();
+    run(&endpoint, &["put /y/c 1", "put /y/d 1", "del /y/c"]);
+    server.terminate().unwrap();
+    let _server = setup.start().unwrap();
+    run(&endpoint, &["del /y/d"]);
+    let history = ctl(&endpoint, "history --prefix /y/");
+    assert_has(&history, &["deleted /y/c", "deleted /y/d"]);
+}
+
+#[test]
+fn command_undoes_only_the_deletions_of_a_transaction_until_a_compaction() {
+    let (setup, _server) = start_member(&[]);
+    let endpoint = setup.endpoint();
+    txn(&endpoint, ["/a/1", "/a/2"].map(put));
+    txn(&endpoint, [delete("/a/1", "/a/3"), put("/a/new")]);
+    let (_, command) = event_and_command(&endpoint, "deleted 2 keys");
+    paste(&endpoint, &command);
+    assert_eq!(keys(&endpoint).len(), 3);
+    run(&endpoint, &["compact 3"]);
+    let events = ctl(&endpoint, "events");
+    assert_has(&events, &["its history is compacted"]);
+    assert_lacks(&events, "to undo it");
+}
+
+#[test]
+fn scaling_all_deployments_is_an_event_whose_command_outlasts_their_statuses() {
+    let (setup, _server) = start_member(&[]);
+    let endpoint = setup.endpoint();
+    let write_all = |replicas: u32, ready: u32| {
+        for name in ["a", "b", "c"] {
+            let value = json!({"kind": "Deployment", "metadata": {"uid": name}, "spec": replicas, "status": ready});
+            run(
+                &endpoint,
+                &[&format!("put /registry/deployments/shop/{name} {value}")],
+            );
+        }
+    };
+    write_all(2, 0);
+    write_all(2, 2);
+    write_all(0, 2);
+    write_all(0, 0);
+    let (events, command) = event_and_command(&endpoint, "changed 3 keys in revisions 8 to 10");
+    assert_eq!(events.matches("  change  ").count(), 1, "{events}");
+    assert_has(&ctl(&endpoint, "history --namespace shop"), &[&command]);
+    paste(&endpoint, &command);
+    let objects = ctl(&endpoint, "get --prefix /registry/");
+    assert_eq!(objects.matches(r#""spec":2"#).count(), 3, "{objects}");
 }
 
 #[test]

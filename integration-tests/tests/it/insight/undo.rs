@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 use quorate_integration_tests::polling::wait_for;
-use quorate_integration_tests::{ServerSetup, quoratectl};
+use quorate_integration_tests::{ServerSetup, ctl, quoratectl};
 use serde_json::{Value, json};
 
-use super::{base64, gateway};
-use crate::assertions::assert_has;
+use super::{base64, gateway, run};
+use crate::assertions::{assert_has, assert_lacks};
 use crate::launch::start_member;
 
 /// Runs a printed command in a shell, and returns its output.
@@ -170,8 +170,18 @@ fn revocation_of_a_lease_with_many_keys_is_logged() {
     let leased = |key: &str| json!({"request_put": {"key": base64(key), "lease": 7}});
     txn(&endpoint, ["/l/a", "/l/b"].map(leased));
     gateway(&endpoint, "lease/revoke", "", &json!({"ID": 7}));
-    let (line, _) = warning(&setup, 3);
-    assert_has(&line, &["lease 0000000000000007", "rollback '/l/'"]);
+    wait_for("lease 0000000000000007", || setup.log());
+    assert_lacks(&setup.log(), r#""undo":"#);
+}
+
+#[test]
+fn time_is_resolved_by_a_member_with_a_separate_http_port() {
+    let (setup, _server) = start_member(&["--listen-client-http-urls=http://127.0.0.1:0"]);
+    let endpoint = setup.endpoint();
+    run(&endpoint, &["put /a/1 v"]);
+    wait_for("is revision 2", || {
+        ctl(&endpoint, "undo /a/ --dry-run --to-time=1sago")
+    });
 }
 
 #[test]

@@ -24,7 +24,7 @@ use super::Invocation;
 use crate::cli::command_tree::Action;
 use crate::failure::{Failure, Outcome};
 use crate::input;
-use crate::run::past::archive_url;
+use crate::run::insight::Remote;
 use crate::terminal::{escape_line, print, print_error, show_progress};
 
 /// Runs the `backup` subcommand `action`: `restore`, `verify`, `delete`, `list` or `status`.
@@ -66,7 +66,7 @@ async fn missing_url(invocation: Invocation) -> Failure {
         invocation.flags.is_given("endpoints").then_some(())?;
         let mut ctx = invocation.connect().await.ok()?;
         ctx.silence().await.ok()?;
-        archive_url(&ctx).await
+        quorate_insight::query::archive_url(&Remote::new(&ctx)).await
     };
     Failure::bad_args(match ask_member.await {
         Some(url) => format!(

@@ -12,7 +12,7 @@ use prost::Message as _;
 use quorate_go_std::pflag::Flags;
 use quorate_insight::doctor::Report;
 use quorate_insight::events::Kind;
-use quorate_insight::operator::Event;
+use quorate_insight::operator::{DeletionExtent, Event};
 use quorate_insight::service::MemberActivity;
 use quorate_proto::etcdserverpb as pb;
 
@@ -227,7 +227,13 @@ fn omit_keys(event: &mut Event) {
     OMITTED.clone_into(&mut event.text);
     event.command.clear();
     if let Some(deletion) = &mut event.deletion {
-        deletion.prefixes.clear();
+        *deletion = DeletionExtent {
+            first_revision: deletion.first_revision,
+            last_revision: deletion.last_revision,
+            author: std::mem::take(&mut deletion.author),
+            keys: deletion.keys,
+            ..DeletionExtent::default()
+        };
     }
 }
 

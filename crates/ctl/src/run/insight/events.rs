@@ -1,8 +1,7 @@
 //! The command `events`.
 
 use quorate_insight::operator::{DeletionExtent, Event, EventsRequest, EventsResponse};
-use quorate_insight::query::{Source as _, operate};
-use quorate_insight::text::quote_word;
+use quorate_insight::query::{self, Source as _, operate};
 
 use super::columns::missing;
 use super::{Remote, limit, print_either};
@@ -11,7 +10,6 @@ use crate::run::Invocation;
 use crate::run::backup::moment;
 use crate::run::destination::{Destination, NEEDS_SOURCE_CREDENTIALS};
 use crate::run::invocation::Connected;
-use crate::run::past::archive_url;
 use crate::terminal::escape_line;
 
 /// Runs `events`: prints the newest events of all members.
@@ -30,7 +28,7 @@ pub(in crate::run) async fn events(invocation: Invocation) -> Outcome {
     let omitted = response.events.len().saturating_sub(limit);
     // The events are sorted oldest first, so this keeps the newest ones.
     response.events.drain(..omitted);
-    let note = complete_commands(&ctx, &mut response.events).await;
+    let note = complete_commands(&ctx, &mut response.events).await?;
     print_either(&ctx, &response, || {
         let mut text = if response.events.is_empty() {
             "No events in this period.\n".to_owned()
@@ -47,23 +45,20 @@ pub(in crate::run) async fn events(invocation: Invocation) -> Outcome {
 }
 
 /// Adds to each command the flags that lead to the cluster and to its archive. Returns a note on them, if they need one.
-async fn complete_commands(ctx: &Connected, events: &mut [Event]) -> Option<&'static str> {
+async fn complete_commands(ctx: &Connected, events: &mut [Event]) -> Outcome<Option<&'static str>> {
+    if std::env::var_os("ETCD_BACKUP_URL").is_none() {
+        query::complete_commands(&Remote::new(ctx), events, true).await?;
+    }
     let commands = events.iter_mut().map(|event| &mut event.command);
     let commands = Vec::from_iter(commands.filter(|command| !command.is_empty()));
     if commands.is_empty() {
-        return None;
+        return Ok(None);
     }
     let destination = Destination::find(ctx).await;
-    let mut flags = destination.flags;
-    if std::env::var_os("ETCD_BACKUP_URL").is_none()
-        && let Some(url) = archive_url(ctx).await
-    {
-        flags += &format!(" --url {}", quote_word(&url));
-    }
     for command in commands {
-        *command += &flags;
+        *command += &destination.flags;
     }
-    destination.is_source.then_some(NEEDS_SOURCE_CREDENTIALS)
+    Ok(destination.is_source.then_some(NEEDS_SOURCE_CREDENTIALS))
 }
 
 fn describe(event: &Event) -> String {

@@ -5,8 +5,9 @@ use std::path::Path;
 
 use quorate_archive::{BaseName, Chain, Fault, Scanned};
 use quorate_core::quorate_mvcc::Error;
-use quorate_insight::deletions::Change;
+use quorate_insight::acts::{Change, hash_of};
 use quorate_insight::selection::Selection;
+use quorate_insight::users::User;
 use quorate_proto::etcdserverpb::ResponseHeader;
 
 use super::{Reading, Visitor};
@@ -112,18 +113,19 @@ impl<V: Visitor> Reading<V> {
         if revision < self.next {
             return Ok(());
         }
+        let named = |name: &str| User::Named(hash_of(name.as_bytes()));
+        let user = scanned.user.map_or(User::Unnamed, named);
         let mut changes = Vec::new();
         for events in scanned.reader.history(revision, revision + 1, 1, 1)? {
             let events = events.events.iter();
             for event in events.filter(|event| selection.contains(&event.key)) {
                 let previous = scanned.reader.value_before(&event.key, revision)?;
                 let record = event.record.clone();
-                changes.push(Change::of_records(
-                    revision,
-                    record,
-                    previous,
-                    Some(scanned.time_ms),
-                ));
+                changes.push(Change {
+                    unix_ms: Some(scanned.time_ms),
+                    user,
+                    ..Change::of_records(revision, record, previous)
+                });
             }
         }
         self.visitor.visit_revision(changes);

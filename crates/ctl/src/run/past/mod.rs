@@ -4,11 +4,11 @@ mod archived;
 mod watched;
 
 use quorate_client::RetryPolicy;
-use quorate_insight::deletions::Change;
+use quorate_insight::acts::Change;
 use quorate_insight::query;
 use quorate_insight::selection::Selection;
-use quorate_insight::service::{BackupsRequest, HistoryRequest, RevisionTimes};
-use quorate_insight::text::escape;
+use quorate_insight::service::RevisionTimes;
+use quorate_insight::users::RevisionUsers;
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
 
 use self::archived::Wanted;
@@ -49,6 +49,7 @@ pub(super) struct Past<'a> {
     selection: &'a Selection,
     now: ResponseHeader,
     times: RevisionTimes,
+    users: RevisionUsers,
 }
 
 /// The part of the past that was read.
@@ -80,20 +81,16 @@ pub(super) async fn header(ctx: &Connected, selection: &Selection) -> Outcome<Re
 }
 
 impl<'a> Past<'a> {
-    /// Asks the cluster for its revision, and for the times of the earlier ones.
+    /// Asks the cluster for its revision, and for the times and the users of the earlier ones.
     pub(super) async fn open(ctx: &'a Connected, selection: &'a Selection) -> Outcome<Self> {
         let now = header(ctx, selection).await?;
-        let request = HistoryRequest {
-            key: escape(&selection.range().0),
-            wants_times: true,
-            ..HistoryRequest::default()
-        };
-        let history = query::ask(&Remote::new(ctx), &request).await?;
+        let past = query::past(&Remote::new(ctx), &selection.range().0).await?;
         Ok(Self {
             ctx,
             selection,
             now,
-            times: history.map(|history| history.times).unwrap_or_default(),
+            times: past.times,
+            users: past.users,
         })
     }
 
@@ -152,7 +149,7 @@ impl<'a> Past<'a> {
             ));
         }
         let Some(from_ms) = reach.archive_from_ms else {
-            let url = match archive_url(self.ctx).await {
+            let url = match query::archive_url(&Remote::new(self.ctx)).await {
                 Some(url) => format!(" The member writes it to {}.", escape_line(&url)),
                 None => String::new(),
             };
@@ -168,6 +165,13 @@ impl<'a> Past<'a> {
     }
 }
 
+impl Reach {
+    /// Returns false if the state at a revision is compacted, and no archive was read.
+    pub(super) fn may_have(&self, revision: i64) -> bool {
+        self.archive_from_ms.is_some() || self.missing.is_none_or(|(_, last)| revision > last)
+    }
+}
+
 impl<V> Reading<V> {
     /// Goes on at a revision, and records those before it as missing.
     fn skip_to(&mut self, revision: i64) {
@@ -177,10 +181,4 @@ impl<V> Reading<V> {
             self.next = revision;
         }
     }
-}
-
-/// Returns the `--backup-url` of the member, if it has one and tells this user.
-pub(super) async fn archive_url(ctx: &Connected) -> Option<String> {
-    let backups = query::ask(&Remote::new(ctx), &BackupsRequest {}).await;
-    Some(backups.ok()???.url)
 }

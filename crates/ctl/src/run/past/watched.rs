@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_insight::deletions::Change;
+use quorate_insight::acts::Change;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{
     WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
@@ -73,6 +73,7 @@ pub(super) async fn read(
             if kv.mod_revision <= last && past.selection.contains(&kv.key) {
                 changes.push(Change {
                     unix_ms: past.times.of(kv.mod_revision),
+                    user: past.users.of(kv.mod_revision),
                     kv,
                     previous: event.prev_kv,
                     is_bulk: false,

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use quorate_archive::Target;
 use quorate_go_std::pflag::Flags;
+use quorate_insight::revisions::Revisions;
 use quorate_insight::selection::Selection;
 use quorate_kubernetes::{Container, Registry};
 
@@ -14,7 +15,9 @@ use crate::run::invocation::file_flag;
 use crate::run::{Invocation, selection};
 
 /// Flags that mean nothing for a snapshot file. It has no times, and its revisions need not be those of the cluster.
-const NOT_WITH_SNAPSHOT: [&str; 6] = [
+const NOT_WITH_SNAPSHOT: [&str; 8] = [
+    "only-changed",
+    "except-revisions",
     "to-time",
     "until-revision",
     "timeline",
@@ -36,11 +39,16 @@ pub(super) enum Wanted {
 impl Wanted {
     /// Reads the target state from `--to-revision`, `--to-time` and `--from-snapshot`.
     pub(super) fn of(flags: &Flags, selection: &Selection) -> Outcome<Self> {
+        if flags.bool("only-changed") && flags.bool("only-deleted") {
+            return Err(Failure::bad_args(
+                "specify --only-changed or --only-deleted, not both",
+            ));
+        }
         if !flags.is_given("from-snapshot") {
             let location = Location::of(flags)?.map(Box::new);
             return match (moment::target(flags)?, selection) {
                 (Target::Latest, Selection::Container(registry, container))
-                    if !flags.is_given("until-revision") =>
+                    if !flags.is_given("until-revision") && !flags.bool("only-changed") =>
                 {
                     Ok(Self::BeforeDeletion(
                         registry.clone(),
@@ -66,6 +74,18 @@ impl Wanted {
             _ => Self::Snapshot(path, None),
         })
     }
+}
+
+/// Reads `--except-revisions`.
+pub(super) fn except_revisions(flags: &Flags) -> Outcome<Revisions> {
+    if !flags.is_given("except-revisions") {
+        return Ok(Revisions::default());
+    }
+    if !flags.bool("only-deleted") {
+        return Err(Failure::bad_args("--except-revisions needs --only-deleted"));
+    }
+    let parsed = flags.string("except-revisions").parse();
+    parsed.map_err(|why| Failure::bad_args(format!("--except-revisions: {why}")))
 }
 
 /// The keys to roll back.

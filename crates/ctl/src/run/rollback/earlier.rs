@@ -2,13 +2,15 @@
 
 use bytes::Bytes;
 use quorate_archive::Target;
-use quorate_insight::deletions::Change;
+use quorate_go_std::pflag::Flags;
+use quorate_insight::acts::Change;
 use quorate_insight::selection::Selection;
+use quorate_insight::text::quote_word;
 use quorate_kubernetes::Container;
 use quorate_proto::mvccpb::KeyValue;
-use quorate_undo::{DeletedKeys, Difference, FileError, Options, Plan, Planner};
+use quorate_undo::{DeletedKeys, Difference, FileError, Mistake, Options, Plan, Planner};
 
-use super::arguments::Wanted;
+use super::arguments::{Wanted, except_revisions};
 use super::cluster::Cluster;
 use super::last_deletion::LastDeletion;
 use super::pages::{Origin, Pages};
@@ -16,7 +18,9 @@ use super::report::Report;
 use super::{old_state, snapshot_file};
 use crate::failure::{Failure, Outcome};
 use crate::run::backup::opened::Location;
+use crate::run::destination::Destination;
 use crate::run::invocation::Connected;
+use crate::run::neighbours::{Neighbours, surroundings};
 use crate::run::past::{Past, Visitor};
 use crate::run::selection::registry;
 use crate::spool;
@@ -26,9 +30,9 @@ use crate::terminal::show_progress;
 pub(super) struct Earlier<'a> {
     pub(super) old: Pages<'a>,
     /// Last revision whose changes are undone, unless all are.
-    pub(super) until_revision: Option<i64>,
+    until_revision: Option<i64>,
     /// True if only deleted keys come back.
-    pub(super) only_deleted: bool,
+    only_deleted: bool,
     /// The state at `until_revision`, unless only deleted keys come back.
     until: Option<Pages<'a>>,
     /// The deletions, if only these are undone. A snapshot file has none.
@@ -41,14 +45,23 @@ pub(super) struct Earlier<'a> {
 
 /// Takes in the changes that are read, up to the first failure.
 struct Deletions {
+    selection: Selection,
     keys: DeletedKeys,
     failure: Option<FileError>,
+    /// The other deletions up to the revision `until`.
+    neighbours: Option<Neighbours>,
+    until: i64,
 }
 
 impl Visitor for Deletions {
     fn visit(&mut self, change: Change) {
+        if let Some(neighbours) = &mut self.neighbours
+            && change.kv.mod_revision <= self.until
+        {
+            neighbours.add(&change);
+        }
         if self.failure.is_none() {
-            self.failure = self.keys.add(change).err();
+            self.failure = self.keys.add(&self.selection, change).err();
         }
     }
 }
@@ -62,6 +75,7 @@ impl<'a> Earlier<'a> {
         report: &Report,
     ) -> Outcome<Self> {
         let flags = &ctx.flags;
+        let except = except_revisions(flags)?;
         let only_deleted =
             flags.bool("only-deleted") || matches!(wanted, Wanted::BeforeDeletion(..));
         let (target, until_revision, location) = match wanted {
@@ -95,12 +109,13 @@ impl<'a> Earlier<'a> {
         }
         let mut earlier = Self::new(old, until_revision, only_deleted);
         if only_deleted {
-            earlier.deleted = Some(DeletedKeys::new(
-                registry(flags),
-                earlier.old.revision(),
-                until_revision,
-                Box::new(spool::new()),
-            ));
+            let mistake = Mistake {
+                target: earlier.old.revision(),
+                until: until_revision,
+                except,
+            };
+            let file = Box::new(spool::new());
+            earlier.deleted = Some(DeletedKeys::new(registry(flags), mistake, file));
         } else if let Some(revision) = until_revision {
             let until = old_state::find(ctx, selection, Target::Revision(revision), location);
             earlier.until = Some(until.await?);
@@ -129,6 +144,25 @@ impl<'a> Earlier<'a> {
         }
     }
 
+    /// Returns the flags that choose these states in another command, each with a space before it.
+    pub(super) fn arguments(&self, flags: &Flags) -> String {
+        let mut words = String::new();
+        for name in ["from-snapshot", "except-revisions"] {
+            if flags.is_given(name) {
+                words += &format!(" --{name} {}", quote_word(&flags.string(name)));
+            }
+        }
+        if self.only_deleted {
+            words += " --only-deleted";
+        }
+        words += &format!(" --to-revision {}", self.old.revision());
+        words.extend(
+            self.until_revision
+                .map(|until| format!(" --until-revision {until}")),
+        );
+        words
+    }
+
     /// Returns true if the deletions up to the present are undone, so that [`Self::follow_up`] finds new ones.
     pub(super) fn can_follow_up(&self) -> bool {
         self.deleted.is_some() && self.until_revision.is_none()
@@ -149,7 +183,7 @@ impl<'a> Earlier<'a> {
         selection: &Selection,
         report: &mut Report,
     ) -> Outcome<Plan> {
-        let gap = self.read_deletions(ctx, selection).await?;
+        let warnings = self.read_deletions(ctx, selection).await?;
         let mut now = Pages::new(ctx, Origin::Current, selection, self.read_until);
         let options = Options {
             registry: registry(&ctx.flags),
@@ -161,16 +195,26 @@ impl<'a> Earlier<'a> {
         let mut planner = Planner::new(&cluster, &options, Box::new(spool::new()));
         let mut list = |key: &[u8], decision: &_| report.list(key, decision);
         let mut previous = None;
-        while let Some(key) = self.next_key(previous.as_ref(), &mut now).await? {
+        while let Some(key) = self.next_key(previous.as_ref(), Some(&mut now)).await? {
             self.has_keys = true;
-            if let Some(difference) = self.compare(key.clone(), now.take(&key))? {
+            let difference = match &mut self.deleted {
+                // It was deleted with its owner.
+                Some(deleted) if !selection.contains(&key) => {
+                    let own = Selection::Key(key.to_vec());
+                    let mut now = Pages::new(ctx, Origin::Current, &own, 0);
+                    now.peek().await?;
+                    deleted.compare(key.clone(), None, now.take(&key))?
+                }
+                _ => self.compare(&ctx.flags, key.clone(), now.take(&key))?,
+            };
+            if let Some(difference) = difference {
                 planner.add(difference, &mut list).await?;
             }
             previous = Some(key);
         }
         let plan = planner.finish(&mut list).await?;
         show_progress("");
-        for warning in gap
+        for warning in warnings
             .into_iter()
             .chain(plan.warnings.iter().map(ToString::to_string))
         {
@@ -179,23 +223,28 @@ impl<'a> Earlier<'a> {
         Ok(plan)
     }
 
-    /// Reads the changes up to the present, if only deletions are undone. Returns a warning if some that follow the wanted ones
-    /// cannot be read.
+    /// Reads the changes up to the present, if only deletions are undone. Returns warnings about other deletions of that time, and
+    /// about later changes that cannot be read.
     async fn read_deletions(
         &mut self,
         ctx: &Connected,
         selection: &Selection,
-    ) -> Outcome<Option<String>> {
+    ) -> Outcome<Vec<String>> {
         let Some(keys) = self.deleted.take() else {
-            return Ok(None);
+            return Ok(Vec::new());
         };
         let target = self.old.revision();
         let location = Location::of(&ctx.flags)?;
-        let past = Past::open(ctx, selection).await?;
+        let surroundings = surroundings(selection);
+        let past = Past::open(ctx, &surroundings).await?;
         let next = self.read_until.max(target) + 1;
+        let until = self.until_revision.unwrap_or(i64::MAX);
         let visitor = Deletions {
+            selection: selection.clone(),
             keys,
             failure: None,
+            neighbours: Neighbours::of(selection).filter(|_| self.until_revision.is_some()),
+            until,
         };
         let (read, reach) = past.read_from(next, location.as_ref(), 0, visitor).await?;
         if let Some(failure) = read.failure {
@@ -203,29 +252,33 @@ impl<'a> Earlier<'a> {
         }
         self.deleted = Some(read.keys);
         self.read_until = past.revision();
+        let mut warnings = Vec::new();
+        if let Some(neighbours) = read.neighbours {
+            warnings = neighbours.describe(|_| true, &Destination::find(ctx).await.flags);
+        }
         let Some(gap) = past.describe_missing(&reach).await else {
-            return Ok(None);
+            return Ok(warnings);
         };
-        let until = self.until_revision.unwrap_or(i64::MAX);
         if reach.missing.is_some_and(|(first, _)| first <= until) {
             return Err(Failure::error(format!(
                 "to bring back only deleted keys, all changes after revision {target} are needed. {gap}"
             )));
         }
-        Ok(Some(format!(
+        warnings.push(format!(
             "keys that were deleted again later may come back too. {gap}"
-        )))
+        ));
+        Ok(warnings)
     }
 
     /// Returns the smallest key after `previous`, in any earlier state or in the state `now`.
     async fn next_key(
         &mut self,
         previous: Option<&Bytes>,
-        now: &mut Pages<'a>,
+        now: Option<&mut Pages<'a>>,
     ) -> Outcome<Option<Bytes>> {
         let deleted = self.deleted.as_ref();
         let mut keys = Vec::from_iter(deleted.and_then(|deleted| deleted.key_after(previous)));
-        for state in [Some(&mut self.old), self.until.as_mut(), Some(now)]
+        for state in [Some(&mut self.old), self.until.as_mut(), now]
             .into_iter()
             .flatten()
         {
@@ -236,7 +289,12 @@ impl<'a> Earlier<'a> {
 
     /// Compares the next key, whose current version is `now`. Fails if an earlier version comes from a shadow's archive, and the
     /// current one cannot descend from it.
-    fn compare(&mut self, key: Bytes, now: Option<KeyValue>) -> Outcome<Option<Difference>> {
+    fn compare(
+        &mut self,
+        flags: &Flags,
+        key: Bytes,
+        now: Option<KeyValue>,
+    ) -> Outcome<Option<Difference>> {
         let old = self.old.take_checked(&key, now.as_ref())?;
         if let Some(deleted) = &mut self.deleted {
             return Ok(deleted.compare(key, old, now)?);
@@ -248,6 +306,9 @@ impl<'a> Earlier<'a> {
             Some(until) => until.take_checked(&key, now.as_ref())?,
             None => now.clone(),
         };
-        Ok(Difference::of_changes(key, old, mistaken.as_ref(), now))
+        Ok(match flags.bool("only-changed") {
+            true => Difference::of_edit(key, old, mistaken.as_ref(), now),
+            false => Difference::of_changes(key, old, mistaken.as_ref(), now),
+        })
     }
 }

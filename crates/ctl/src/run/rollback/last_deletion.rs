@@ -1,11 +1,10 @@
 //! Finds the revisions in which Kubernetes has last deleted a namespace or a definition.
 
-use std::cmp::Reverse;
-
 use jiff::Timestamp;
-use quorate_insight::deletions::{Change, Deletion, Deletions};
+use quorate_insight::acts::{Act, Acts, Change, Kind, Largest};
 use quorate_insight::selection::Selection;
 use quorate_insight::text::escape;
+use quorate_insight::undo::undo_command;
 use quorate_kubernetes::{Container, Identity, Registry};
 
 use crate::failure::{Failure, Outcome};
@@ -38,25 +37,14 @@ struct Search(Vec<LastDeletion>);
 
 /// Follows the changes within a container, and keeps the largest deletions that are not just the work of controllers.
 struct Within {
-    open: Deletions,
-    largest: Vec<Deletion>,
+    open: Acts,
+    largest: Largest,
 }
 
 impl Visitor for Within {
     fn visit(&mut self, change: Change) {
-        let ended = self.open.add(&change);
-        self.keep(ended);
-    }
-}
-
-impl Within {
-    fn keep(&mut self, ended: impl IntoIterator<Item = Deletion>) {
-        for deletion in ended.into_iter().filter(Deletion::has_unowned_keys) {
-            self.largest.push(deletion);
-            self.largest
-                .sort_by_key(|deletion| Reverse(deletion.weight()));
-            self.largest.truncate(LISTED_MAX);
-        }
+        let ended = self.open.add(&change).into_iter();
+        self.largest.extend(ended.filter(Act::has_unowned_keys));
     }
 }
 
@@ -131,12 +119,11 @@ impl LastDeletion {
             )));
         }
         let selection = Selection::Container(registry.clone(), container.clone());
-        let mut choices = Vec::from_iter(
-            search
-                .0
-                .iter()
-                .map(|deletion| (deletion.describe(container), deletion.command(&selection))),
-        );
+        let choice = |deletion: &Self| {
+            let command = undo_command(Kind::Deletion, &selection, deletion.begun, deletion.ended);
+            (deletion.describe(container), Some(command))
+        };
+        let mut choices = Vec::from_iter(search.0.iter().map(choice));
         for later in last
             .later_deletions(ctx, registry, &selection, location)
             .await?
@@ -147,7 +134,7 @@ impl LastDeletion {
                 later.describe(),
                 later.revisions()
             );
-            choices.push((text, later.undo_command(&selection)));
+            choices.push((text, later.undo_command()));
         }
         if choices.len() == 1 {
             return Ok(last.clone());
@@ -155,7 +142,8 @@ impl LastDeletion {
         let flags = Destination::find(ctx).await.flags;
         let mut text = "the name fits several deletions, so nothing was changed. Run the command of the one that you mean.".to_owned();
         for (description, command) in choices {
-            text += &format!("\n{description}\n    to undo it: {command}{flags}");
+            text += &format!("\n{description}");
+            text.extend(command.map(|command| format!("\n    to undo it: {command}{flags}")));
         }
         Err(Failure::error(text))
     }
@@ -167,36 +155,20 @@ impl LastDeletion {
         registry: &Registry,
         selection: &Selection,
         location: Option<&Location>,
-    ) -> Outcome<Vec<Deletion>> {
+    ) -> Outcome<Vec<Act>> {
         // The deletions after a stop are the rest of this one.
         let Some(ended) = self.ended.filter(|_| !self.is_stopped) else {
             return Ok(Vec::new());
         };
         let within = Within {
-            open: Deletions::new(registry.clone()),
-            largest: Vec::new(),
+            open: Acts::new(Kind::Deletion, registry.clone(), selection.clone()),
+            largest: Largest::new(LISTED_MAX),
         };
         let past = Past::open(ctx, selection).await?;
         let (mut within, _) = past.read_from(ended + 1, location, 0, within).await?;
-        let open = within.open.take_if(|_| true);
-        within.keep(open);
-        within
-            .largest
-            .sort_by_key(|deletion| deletion.first_revision);
-        Ok(within.largest)
-    }
-
-    /// Returns the command that undoes exactly this deletion, without the flags that lead to the cluster.
-    fn command(&self, selection: &Selection) -> String {
-        let until = self
-            .ended
-            .map(|revision| format!(" --until-revision {revision}"));
-        format!(
-            "quoratectl undo {} --only-deleted --to-revision {}{}",
-            selection.arguments(),
-            self.begun - 1,
-            until.unwrap_or_default()
-        )
+        let open = within.open.take_if(|_| true).into_iter();
+        within.largest.extend(open.filter(Act::has_unowned_keys));
+        Ok(within.largest.into_acts())
     }
 
     /// Describes it in one line.

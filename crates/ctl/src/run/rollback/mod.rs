@@ -13,7 +13,6 @@ mod snapshot_file;
 use std::time::Duration;
 
 use quorate_insight::selection::Selection;
-use quorate_insight::text::quote_word;
 use quorate_undo::apply;
 
 use self::arguments::{Keys, Wanted};
@@ -180,26 +179,15 @@ fn refusal_of_shadow(
     earlier: &Earlier<'_>,
     source: &Destination,
 ) -> Failure {
-    let mut words = vec!["quoratectl rollback".to_owned(), selection.arguments()];
-    if ctx.flags.is_given("from-snapshot") {
-        let path = quote_word(&ctx.flags.string("from-snapshot"));
-        words.push(format!("--from-snapshot {path}"));
-    }
-    if earlier.only_deleted {
-        words.push("--only-deleted".to_owned());
-    }
-    for flag in ["with-leases", "with-unreadable"] {
+    let mut command = format!("quoratectl undo {}", selection.arguments());
+    for flag in ["only-changed", "with-leases", "with-unreadable"] {
         if ctx.flags.bool(flag) {
-            words.push(format!("--{flag}"));
+            command += &format!(" --{flag}");
         }
     }
-    words.push(format!("--to-revision {}", earlier.old.revision()));
-    if let Some(until) = earlier.until_revision {
-        words.push(format!("--until-revision {until}"));
-    }
     Failure::error(format!(
-        "this member is a shadow, so nothing was changed. Run this on its source, with your credentials for that:\n{}{}",
-        words.join(" "),
+        "this member is a shadow, so nothing was changed. Run this on its source, with your credentials for that:\n{command}{}{}",
+        earlier.arguments(&ctx.flags),
         source.flags
     ))
 }

@@ -1,11 +1,14 @@
-//! Turns large deletions into events, away from the raft loop. It reads all revisions, so it works on a shadow too.
+//! Turns large deletions and changes into events, away from the raft loop. It reads all revisions, so it works on a shadow too.
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::MemberStatus;
-use quorate_insight::deletions::{Deletion, Follower, Moment, PAUSE_MS_MAX};
-use quorate_insight::events::of_deletion;
+use quorate_insight::Insight;
+use quorate_insight::acts::{Act, Follower, Kind, Moment, REACTION_MS_MAX};
+use quorate_insight::events::of_act;
 use quorate_insight::service::Author;
+use quorate_mvcc::Reader;
+use quorate_proto::etcdserverpb::RangeRequest;
 use tokio::time::{sleep, timeout};
 
 use super::SharedInsight;
@@ -32,17 +35,20 @@ pub(crate) async fn record(cluster: ClusterClient, insight: SharedInsight, perio
         while has_more {
             let reader = cluster.live.reader().blocking();
             let view = Arc::clone(&cluster.view);
+            let statistics = Arc::clone(&insight.statistics);
             let step = move || {
-                let found = follower.step(&reader, &|revision| moment_of(&view, revision));
-                (follower, found)
+                let moment_of = |revision| moment_of(&view, &statistics, revision);
+                // The scrub and the reads of clients report a damaged database.
+                let acts = follower.step(&reader, &moment_of).unwrap_or_default();
+                let with_size = |act| (is_large(&reader, &act), act);
+                (follower, Vec::from_iter(acts.into_iter().map(with_size)))
             };
             let Ok((returned, found)) = cluster.pool.run(step).await else {
                 return;
             };
             follower = returned;
-            // The scrub and the reads of clients report a damaged database.
-            for deletion in found.unwrap_or_default() {
-                has_grown |= record_one(&cluster, &insight, &deletion);
+            for (is_large, act) in found {
+                has_grown |= record_one(&cluster, &insight, &act, is_large);
             }
             has_more = follower.has_more();
         }
@@ -57,17 +63,30 @@ pub(crate) async fn record(cluster: ClusterClient, insight: SharedInsight, perio
     }
 }
 
-/// Adds the event of a large deletion, or replaces the one that it has already. Returns true in the second case.
-fn record_one(cluster: &ClusterClient, insight: &SharedInsight, deletion: &Deletion) -> bool {
+/// Returns true if an act deserves an event. A deletion is measured against all keys, and a change against those with its prefix.
+fn is_large(reader: &Reader, act: &Act) -> bool {
+    if act.kind == Kind::Deletion || !act.is_large(0) {
+        return act.is_large(reader.keys_total());
+    }
+    let (key, range_end) = act.selection.range();
+    let request = RangeRequest {
+        key,
+        range_end,
+        count_only: true,
+        ..RangeRequest::default()
+    };
+    let count = reader.range(&request).map_or(0, |found| found.count);
+    let spared = count.unsigned_abs().saturating_sub(act.keys);
+    act.is_large(usize::try_from(spared).unwrap_or(usize::MAX))
+}
+
+/// Adds the event of a large act, or replaces the one that it has already. Returns true in the second case.
+fn record_one(cluster: &ClusterClient, insight: &SharedInsight, act: &Act, is_large: bool) -> bool {
     let statistics = &insight.statistics;
-    let first_revision = deletion.first_revision;
-    let id = format!(
-        "{:x} deletion {first_revision}",
-        cluster.view.cluster_id().0
-    );
-    let is_large = deletion.is_large(cluster.live.reader().keys_total());
-    let mut event = of_deletion(deletion, (statistics.unix_time_ms)());
-    event.id = id;
+    let first_revision = act.first_revision;
+    let mut event = of_act(act, (statistics.unix_time_ms)());
+    let cluster_id = cluster.view.cluster_id().0;
+    event.id = format!("{cluster_id:x} {} {first_revision}", event.kind);
     let mut events = statistics.events.lock();
     if let Some(known) = events.find(&event.id) {
         known.extend_to(event);
@@ -90,23 +109,31 @@ fn record_one(cluster: &ClusterClient, insight: &SharedInsight, deletion: &Delet
     events.add(event);
     drop(events);
     insight.recorder.save_soon();
-    tracing::warn!(
-        deletion,
-        "a large deletion has begun; `quoratectl events` shows how to undo it"
-    );
+    if act.kind == Kind::Deletion {
+        tracing::warn!(
+            deletion,
+            "a large deletion has begun; `quoratectl events` shows how to undo it"
+        );
+    }
     false
 }
 
-/// Returns the time of a revision. A member that has applied it much later cannot tell which deletions belong together.
-fn moment_of(view: &MemberStatus, revision: i64) -> Moment {
+/// Returns the time and the user of a revision. A member that has applied it much later cannot tell which changes belong together.
+fn moment_of(view: &MemberStatus, statistics: &Insight, revision: i64) -> Moment {
+    let users = statistics.users.lock();
+    if revision > users.recorded_until {
+        return Moment::Pending;
+    }
+    let user = users.of(revision);
+    drop(users);
     let times = view.applied_times();
     let Some(dated) = times.of_revision(revision) else {
-        return Moment::At(times.now_ms());
+        return Moment::At(times.now_ms(), user);
     };
     drop(times);
     let time_ms = dated.mark.time_ms;
-    if !dated.may_precede(time_ms.saturating_sub(PAUSE_MS_MAX)) {
-        Moment::At(time_ms)
+    if !dated.may_precede(time_ms.saturating_sub(REACTION_MS_MAX)) {
+        Moment::At(time_ms, user)
     } else if view.members().len() > 1 {
         Moment::Missed
     } else {

@@ -1,7 +1,8 @@
 //! The warning about a request that has deleted many keys, with the command that undoes it.
 use quorate_core::{Member, OwnRevision, Request};
-use quorate_insight::deletions::LARGE_KEYS;
-use quorate_insight::text::{escape_start, is_separator, range_text, rollback_command};
+use quorate_insight::acts::{Kind, LARGE_KEYS};
+use quorate_insight::selection::Selection;
+use quorate_insight::text::{escape_start, is_separator, range_text};
 use quorate_insight::traffic::address_text;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Operation;
@@ -51,7 +52,8 @@ impl LargeDeletions {
         let range = ranges_text(own, &keys);
         let user = escape_start(own.author.user.as_bytes(), NAMED_BYTES_MAX);
         let remote = address_text(remote);
-        let undo = undo_command(&keys, revision);
+        // An undo brings back no key of a lease that has ended.
+        let undo = (own.author.method != "LeaseRevoke").then(|| undo_command(&keys, revision));
         tracing::warn!(
             user,
             remote,
@@ -135,11 +137,8 @@ fn undo_command(keys: &[&[u8]], revision: i64) -> String {
         Some(last_separator) => &common[..=last_separator],
         None => common,
     };
-    let command = rollback_command(prefix);
-    format!(
-        "{command} --to-revision {} --until-revision {revision}",
-        revision - 1
-    )
+    let keys = Selection::Prefix(prefix.to_vec());
+    quorate_insight::undo::undo_command(Kind::Deletion, &keys, revision, Some(revision))
 }
 
 #[cfg(test)]
@@ -156,7 +155,9 @@ mod tests {
         ] {
             assert_eq!(
                 undo_command(&keys.map(str::as_bytes), 8),
-                format!("quoratectl rollback {prefix} --to-revision 7 --until-revision 8")
+                format!(
+                    "quoratectl undo {prefix} --only-deleted --to-revision 7 --until-revision 8"
+                )
             );
         }
     }

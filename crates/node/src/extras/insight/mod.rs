@@ -10,11 +10,11 @@
 //! - Track each proposal's author, and report it with the resulting revision (`core/src/parts/proposals/own_revisions.rs`; on `engine`).
 //! - Write that revision's audit line, and remember its author (`node/src/extras/insight/revisions.rs`; on `engine`).
 //! - Turn the member's notices into events (`node/src/extras/insight/events.rs`; on `engine`).
-//! - Join the deletions of all revisions into events (`insight/src/deletions/follower.rs`, `node/src/extras/insight/deletions.rs`; on `jobs`).
+//! - Join the changes of all revisions into events (`insight/src/acts/follower.rs`, `node/src/extras/insight/acts.rs`; on `jobs`).
 //! - Serve `quorate.Insight` and `quorate.v1.Operator`, and query peers (`rpc/src/service/insight/methods.rs`, `operator.rs`; on `conn`).
+pub(crate) mod acts;
 pub(crate) mod audit_writer;
 mod deletion_warning;
-pub(crate) mod deletions;
 mod events;
 mod revisions;
 

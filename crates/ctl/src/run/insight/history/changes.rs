@@ -1,9 +1,8 @@
-//! Shows what has happened to several keys: their largest deletions, and their last other changes.
+//! Shows what has happened to several keys: their largest deletions and changes, and their last puts.
 
-use std::cmp::Reverse;
 use std::collections::VecDeque;
 
-use quorate_insight::deletions::{Change, Deletion, Deletions};
+use quorate_insight::acts::{Act, Acts, Change, Kind, Largest};
 use quorate_insight::query;
 use quorate_insight::selection::Selection;
 use quorate_insight::service::{Author, HistoryRequest};
@@ -18,29 +17,40 @@ use crate::run::backup::opened::Location;
 use crate::run::destination::{Destination, NEEDS_SOURCE_CREDENTIALS};
 use crate::run::insight::{Remote, limit, print_either};
 use crate::run::invocation::Connected;
+use crate::run::neighbours::{Neighbours, are_near, surroundings};
 use crate::run::past::{Past, Visitor};
 use crate::run::selection;
 
 /// Most bytes that are shown of a changed key.
 const KEY_BYTES_MAX: usize = 1_024;
 
-/// Keeps at most `limit` deletions and puts of a span.
+/// Keeps at most `limit` deletions, changes and puts of a span.
 struct Collector {
     registry: Registry,
+    selection: Selection,
     span: Span,
     limit: usize,
-    open: Deletions,
-    largest: Vec<Deletion>,
+    deletions: Kept,
+    changes: Kept,
+    neighbours: Option<Neighbours>,
     output: Output,
+}
+
+/// The acts of one kind.
+struct Kept {
+    open: Acts,
+    largest: Largest,
 }
 
 /// The result. Its fields are those of the JSON object.
 #[derive(Default, Serialize)]
 struct Output {
     puts: VecDeque<ShownPut>,
-    deletions: Vec<ShownDeletion>,
+    deletions: Vec<ShownAct>,
+    changes: Vec<ShownAct>,
     omitted_puts: u64,
     omitted_deletions: u64,
+    omitted_changes: u64,
     /// Number of the changes of keys with leases, and of Kubernetes events.
     routine_changes: u64,
     /// First and last revision that could not be read.
@@ -56,7 +66,7 @@ struct ShownPut {
 }
 
 #[derive(Serialize)]
-struct ShownDeletion {
+struct ShownAct {
     first_revision: i64,
     last_revision: i64,
     unix_ms: Option<u64>,
@@ -64,7 +74,7 @@ struct ShownDeletion {
     text: String,
     keys: u64,
     keys_by_prefix: Vec<(String, u64)>,
-    undo: String,
+    undo: Option<String>,
     #[serde(skip)]
     revisions: String,
     #[serde(skip)]
@@ -79,35 +89,60 @@ pub(super) async fn show(
     location: Option<&Location>,
 ) -> Outcome {
     let registry = selection::registry(&ctx.flags);
+    let limit = limit(ctx)?;
+    let kept = |kind| Kept {
+        open: Acts::new(kind, registry.clone(), selection.clone()),
+        largest: Largest::new(limit),
+    };
     let collector = Collector {
-        registry: registry.clone(),
+        deletions: kept(Kind::Deletion),
+        changes: kept(Kind::Change),
+        registry,
+        selection: selection.clone(),
         span,
-        limit: limit(ctx)?,
-        open: Deletions::new(registry),
-        largest: Vec::new(),
+        limit,
+        neighbours: Neighbours::of(selection),
         output: Output::default(),
     };
-    let past = Past::open(ctx, selection).await?;
+    let surroundings = surroundings(selection);
+    let past = Past::open(ctx, &surroundings).await?;
     let (collector, reach) = past.read(location, span.since_ms, collector).await?;
-    let (deletions, mut output) = collector.finish();
+    let mut output = collector.output;
     output.missing_revisions = reach.missing;
     let destination = Destination::find(ctx).await;
-    for deletion in &deletions {
-        let undo = deletion.undo_command(selection) + &destination.flags;
-        let author = author_of(ctx, deletion).await;
-        output
-            .deletions
-            .push(ShownDeletion::new(deletion, author, undo));
+    let show = async |acts: &[Act]| {
+        let mut shown = Vec::new();
+        for act in acts {
+            let undo = act.undo_command();
+            let undo = undo.filter(|_| reach.may_have(act.first_revision - 1));
+            let undo = undo.map(|command| command + &destination.flags);
+            shown.push(ShownAct::new(act, author_of(ctx, act).await, undo));
+        }
+        shown
+    };
+    let (deletions, changes);
+    (deletions, output.omitted_deletions) = collector.deletions.finish(span);
+    (changes, output.omitted_changes) = collector.changes.finish(span);
+    output.deletions = show(&deletions).await;
+    output.changes = show(&changes).await;
+    let mut notes = Vec::new();
+    if let Some(neighbours) = collector.neighbours {
+        let is_near = |other: &Act| {
+            let mut own = deletions.iter().filter(|own| own.has_unowned_keys());
+            own.any(|own| are_near(own, other))
+        };
+        notes = neighbours.describe(is_near, &destination.flags);
     }
-    let mut notes = output.notes(selection, span);
+    notes.extend(output.notes(selection, span));
     notes.extend(past.describe_missing(&reach).await);
-    if destination.is_source && !deletions.is_empty() {
+    let mut acts = Vec::from_iter(output.deletions.iter().chain(&output.changes));
+    acts.sort_by_key(|act| act.first_revision);
+    if destination.is_source && !acts.is_empty() {
         notes.push(NEEDS_SOURCE_CREDENTIALS.to_owned());
     }
     print_either(ctx, &output, || {
-        let puts = String::from_iter(output.puts.iter().map(ShownPut::line));
-        let mut paragraphs = vec![puts];
-        paragraphs.extend(output.deletions.iter().map(ShownDeletion::paragraph));
+        let mut paragraphs = Vec::from_iter(acts.into_iter().map(ShownAct::paragraph));
+        paragraphs.push(output.puts.iter().map(ShownPut::line).collect());
         paragraphs.push(notes.iter().map(|note| format!("{note}\n")).collect());
         paragraphs.retain(|paragraph| !paragraph.is_empty());
         paragraphs.join("\n")
@@ -115,11 +150,11 @@ pub(super) async fn show(
     Ok(())
 }
 
-/// Returns the author of a deletion's first change, if a member remembers it and tells this user.
-async fn author_of(ctx: &Connected, deletion: &Deletion) -> Option<Author> {
+/// Returns the author of an act's first change, if a member remembers it and tells this user.
+async fn author_of(ctx: &Connected, act: &Act) -> Option<Author> {
     let request = HistoryRequest {
-        key: escape(&deletion.first_key),
-        before: deletion.first_revision + 1,
+        key: escape(&act.first_key),
+        before: act.first_revision + 1,
         limit: 1,
         ..HistoryRequest::default()
     };
@@ -127,13 +162,21 @@ async fn author_of(ctx: &Connected, deletion: &Deletion) -> Option<Author> {
     let version = history.versions.pop()?;
     version
         .author
-        .filter(|_| version.revision == deletion.first_revision)
+        .filter(|_| version.revision == act.first_revision)
 }
 
 impl Visitor for Collector {
     fn visit(&mut self, change: Change) {
-        let ended = self.open.add(&change);
-        self.keep_largest(ended);
+        if let Some(neighbours) = &mut self.neighbours {
+            neighbours.add(&change);
+        }
+        if !self.selection.contains(&change.kv.key) {
+            return;
+        }
+        for kept in [&mut self.deletions, &mut self.changes] {
+            let ended = kept.open.add(&change);
+            kept.keep(ended, self.span);
+        }
         if !self.span.may_contain(change.unix_ms) {
             return;
         }
@@ -155,29 +198,22 @@ impl Visitor for Collector {
     }
 }
 
-impl Collector {
-    /// Takes in deletions that have ended. One that is partly in the span counts as a whole.
-    fn keep_largest(&mut self, ended: impl IntoIterator<Item = Deletion>) {
-        for deletion in ended {
-            let times = [deletion.unix_ms, deletion.last_unix_ms];
-            if times.into_iter().any(|time| self.span.may_contain(time)) {
-                self.largest.push(deletion);
-            }
-            if self.largest.len() > self.limit {
-                self.largest
-                    .sort_by_key(|deletion| Reverse(deletion.weight()));
-                self.largest.pop();
-                self.output.omitted_deletions += 1;
-            }
-        }
+impl Kept {
+    /// Takes in acts that have ended. One that is partly in the span counts as a whole. A change of one key is only listed as a put.
+    fn keep(&mut self, mut ended: Vec<Act>, span: Span) {
+        ended.retain(|act| {
+            let is_in_span = span.may_contain(act.unix_ms) || span.may_contain(act.last_unix_ms);
+            is_in_span && (act.kind == Kind::Deletion || act.keys > 1)
+        });
+        self.largest.extend(ended);
     }
 
-    /// Returns the kept deletions, the oldest first, and the rest of the result.
-    fn finish(mut self) -> (Vec<Deletion>, Output) {
+    /// Returns the kept acts, the oldest first, and the number of the others.
+    fn finish(mut self, span: Span) -> (Vec<Act>, u64) {
         let open = self.open.take_if(|_| true);
-        self.keep_largest(open);
-        self.largest.sort_by_key(|deletion| deletion.first_revision);
-        (self.largest, self.output)
+        self.keep(open, span);
+        let omitted = self.largest.omitted;
+        (self.largest.into_acts(), omitted)
     }
 }
 
@@ -200,6 +236,10 @@ impl Output {
             (
                 self.omitted_deletions,
                 "Smaller deletions (raise --limit to see them)",
+            ),
+            (
+                self.omitted_changes,
+                "Smaller changes (raise --limit to see them)",
             ),
             (
                 self.routine_changes,
@@ -226,22 +266,22 @@ impl ShownPut {
     }
 }
 
-impl ShownDeletion {
-    fn new(deletion: &Deletion, author: Option<Author>, undo: String) -> Self {
-        let prefixes = deletion.keys_by_prefix.iter();
+impl ShownAct {
+    fn new(act: &Act, author: Option<Author>, undo: Option<String>) -> Self {
+        let prefixes = act.keys_by_prefix.iter();
         Self {
-            first_revision: deletion.first_revision,
-            last_revision: deletion.last_revision,
-            unix_ms: deletion.unix_ms,
+            first_revision: act.first_revision,
+            last_revision: act.last_revision,
+            unix_ms: act.unix_ms,
             author,
-            text: deletion.describe(),
-            keys: deletion.keys,
+            text: act.describe(),
+            keys: act.keys,
             keys_by_prefix: prefixes
                 .map(|(prefix, keys)| (escape(prefix), *keys))
                 .collect(),
             undo,
-            revisions: deletion.revisions(),
-            prefix_lines: deletion.extent(usize::MAX).prefix_lines(),
+            revisions: act.revisions(),
+            prefix_lines: act.extent(usize::MAX).prefix_lines(),
         }
     }
 
@@ -252,6 +292,7 @@ impl ShownDeletion {
         if self.keys > 1 {
             text.extend(self.prefix_lines.iter().map(|line| format!("{line}\n")));
         }
-        text + &format!("to undo it: {}\n", self.undo)
+        text.extend(self.undo.iter().map(|undo| format!("to undo it: {undo}\n")));
+        text
     }
 }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::fmt::Write as _;
 
 use quorate_console::{Limits, Shown, ValueChange, describe};
-use quorate_insight::deletions::Change;
+use quorate_insight::acts::Change;
 use quorate_insight::query;
 use quorate_insight::selection::Selection;
 use quorate_insight::service::{Binary, HistoryRequest, HistoryResponse, Version};

@@ -4,6 +4,8 @@ use std::borrow::Cow;
 use std::cell::Cell;
 use std::fmt;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde::{Serialize, Serializer};
 
@@ -85,7 +87,7 @@ impl Serialize for Node<'_> {
             Self::Int(value) => out.serialize_i128(*value),
             Self::Float(value) => out.serialize_f64(*value),
             Self::Text(text) => out.serialize_str(text),
-            Self::Bytes(bytes) => out.serialize_bytes(bytes),
+            Self::Bytes(bytes) => out.serialize_str(&STANDARD.encode(bytes)),
             Self::Hidden(size) => out.serialize_str(&hidden_text(*size)),
             Self::List(items) => out.collect_seq(items),
             Self::Map(entries) => out.collect_map(entries.iter().map(|(key, value)| (key, value))),

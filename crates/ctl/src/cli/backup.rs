@@ -64,6 +64,20 @@ const EXCEPT_REVISIONS: Flag = Flag::text(
     "except-revisions",
     "with --only-deleted, leave out the deletions in these revisions, such as 81,95-97",
 );
+const MANIFESTS: Flag = Flag::boolean(
+    "manifests",
+    "print the Kubernetes objects that `undo` with these arguments would go back to, for `kubectl apply`",
+);
+const KIND: Flag = Flag::new(
+    "kind",
+    Kind::List,
+    "",
+    "with --manifests, print only these kinds, such as Deployment,Secret",
+);
+const TO_NAMESPACE: Flag = Flag::text(
+    "to-namespace",
+    "with --manifests, move the objects into this namespace",
+);
 const PREFIX: Flag = Flag::boolean("prefix", "select all keys with this prefix");
 const SINCE: Flag = Flag::new(
     "since",
@@ -198,15 +212,26 @@ pub(super) const HISTORY: Command = top_level_command(
     with_archive!([
         CRD,
         ETCD_PREFIX,
+        EXACT,
+        EXCEPT_REVISIONS,
+        FROM_SNAPSHOT,
+        KIND,
         LIMIT,
+        MANIFESTS,
         NAMESPACE,
+        ONLY_DELETED,
         PREFIX,
+        PREFIX_HEX,
         SHOW_MANAGED_FIELDS,
         SHOW_SECRETS,
         SINCE,
         SKIP_DIGEST_CHECK,
         TIMELINE,
-        UNTIL
+        TO_NAMESPACE,
+        TO_REVISION,
+        TO_TIME,
+        UNTIL,
+        UNTIL_REVISION
     ]),
     Action::History,
 );

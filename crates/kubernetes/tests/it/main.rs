@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate_kubernetes::{Decoded, Secrets, decode, decode_within};
+use quorate_kubernetes::{Decoded, Manifest, Secrets, decode, decode_within};
 
 const FIXTURES: [&str; 10] = [
     "ConfigMap",
@@ -280,4 +280,46 @@ fn value_with_too_many_nodes_is_not_expanded_and_shows_no_secret() {
     ));
     let decoded = decode_within(&with_secret, Secrets::Hide, 100).unwrap();
     assert!(decoded.has_hidden_data && !decoded.yaml.contains("c2VzYW1l"));
+}
+
+#[test]
+fn manifests_lack_what_the_cluster_has_assigned() {
+    for kind in FIXTURES {
+        let yaml = Manifest::of(&fixture(kind)).unwrap().yaml().unwrap();
+        assert!(
+            yaml.starts_with("---\napiVersion: ") && yaml.contains(&format!("\nkind: {kind}\n"))
+        );
+        let (_, metadata) = yaml.split_once("\nmetadata:\n").unwrap();
+        for field in [
+            "\n  uid:",
+            "managedFields",
+            "\nstatus:",
+            "clusterIP",
+            "nodeName",
+        ] {
+            assert!(!metadata.contains(field), "{field} in {yaml}");
+        }
+        assert_eq!(yaml.contains(PASSWORD[1]), kind == "Secret");
+    }
+    assert!(Manifest::of(b"k8s:enc:aesgcm:v1:k:a").is_none());
+}
+
+#[test]
+fn moved_manifests_keep_no_tie_to_the_old_namespace() {
+    let moved = |kind: &str, fields: &str| {
+        let json = format!(
+            r#"{{"apiVersion":"v1","kind":"{kind}","metadata":{{"namespace":"old"}},{fields}}}"#
+        );
+        let mut manifest = Manifest::of(json.as_bytes()).unwrap();
+        manifest.move_to("old", "new");
+        let yaml = manifest.yaml().unwrap();
+        yaml.split_once("  namespace: new\n").unwrap().1.to_owned()
+    };
+    let claim = moved("PersistentVolumeClaim", r#""spec":{"volumeName":"v"}"#);
+    assert_eq!(claim, "spec: {}\n");
+    let subjects = r#""subjects":[{"namespace":"old"},{"namespace":"other"}]"#;
+    let expected = "subjects:\n- namespace: new\n- namespace: other\n";
+    assert_eq!(moved("RoleBinding", subjects), expected);
+    let headless = moved("Service", r#""spec":{"clusterIP":"None"}"#);
+    assert_eq!(headless, "spec:\n  clusterIP: None\n");
 }

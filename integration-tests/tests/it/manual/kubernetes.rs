@@ -71,7 +71,7 @@ fn with_prefix(block: Block, prefix: &str) -> Block {
 }
 
 fn follow_page(site: &mut Site, prefix: &str) {
-    let [history, undo, undo_definition, versions] =
+    let [history, undo, undo_definition, versions, manifests] =
         blocks(PAGE).map(|block| with_prefix(block, prefix));
     let mut plane = ControlPlane::start(site, prefix);
     site.set_from("ETCD_BACKUP_URL", "echo $BACKUP_URL");
@@ -99,6 +99,7 @@ fn follow_page(site: &mut Site, prefix: &str) {
     let (_, command) = command.rsplit_once("to undo it: ").unwrap();
     let pods = format!("{PODS}  {prefix}/pods/shop/*");
     assert_has(&events, &[command.lines().next().unwrap(), &pods]);
+    apply_manifests(site, &manifests);
     let output = site.run(&undo);
     assert_has(&output, &["the volume deleted-volume"]);
     thread::sleep(SETTLING);
@@ -131,6 +132,24 @@ fn follow_page(site: &mut Site, prefix: &str) {
     refuse_taken_address(site);
     plane.assert_running();
     plane.restart_api_server(site);
+}
+
+/// Lets the API server take the objects of the deleted namespace in another one. It only validates those that are no ConfigMaps.
+fn apply_manifests(site: &mut Site, manifests: &Block) {
+    site.run(manifests);
+    site.sh("kubectl apply -f old.yaml; kubectl -n shop-old get configmap settings");
+    let all = site.sh(
+        "{ quoratectl history --manifests -n shop --etcd-prefix $ETCD_PREFIX --to-namespace shop-old || true; } > all.yaml
+        kubectl apply --dry-run=server -f all.yaml",
+    );
+    let kinds = [
+        "deployment.apps/",
+        "statefulset.apps/",
+        "service/fixed",
+        "widget.",
+        "rolebinding.",
+    ];
+    assert_has(&all, &kinds);
 }
 
 /// Checks what the API server believes, and that a watcher that resumes after any binding gets all others.

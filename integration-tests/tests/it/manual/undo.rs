@@ -412,3 +412,38 @@ fn history_reads_up_to_a_damaged_or_missing_segment() {
         assert_has(&output, &["/a/early", "/a/recent"]);
     }
 }
+
+#[test]
+fn definition_comes_back_with_dependents_and_names_the_other_deletions_of_that_time() {
+    let _turn = share_machine();
+    let mut site = Site::new(1, false);
+    site.serve_all(&"quorate $FLAGS".into());
+    site.sh(r#"put() { quoratectl put /registry/$1 '{"apiVersion":"v1","kind":"'$2'","metadata":{"uid":"'$1'"'${3-}'}}'; }
+        definition=apiextensions.k8s.io/customresourcedefinitions/widgets.a.io
+        versions='},"spec":{"versions":[{"name":"v1"}]'
+        put $definition Definition $versions; put namespaces/n Namespace; put a.io/widgets/n/w Widget; put clusterroles/r ClusterRole
+        put secrets/n/s Secret ',"namespace":"n","ownerReferences":[{"uid":"a.io/widgets/n/w"}]'
+        put $definition Definition ',"deletionTimestamp":"t"'$versions
+        for path in a.io/widgets/n/w clusterroles/r $definition secrets/n/s; do quoratectl del /registry/$path; done"#);
+    let other = "At the same time, somebody deleted /registry/clusterroles/r in revision 9";
+    assert_has(&site.sh("quoratectl history --crd widgets.a.io"), &[other]);
+
+    let manifests = "quoratectl history --manifests --crd widgets.a.io --kind secret";
+    site.set("MANIFESTS", manifests);
+    let refused = site.sh("! $MANIFESTS 2>&1");
+    assert_has(
+        &refused,
+        &["left   /registry/secrets/n/s: add --show-secrets"],
+    );
+    let moved = site.sh("$MANIFESTS --show-secrets --to-namespace m 2>/dev/null");
+    assert_eq!(
+        moved,
+        "---\napiVersion: v1\nkind: Secret\nmetadata:\n  namespace: m\n"
+    );
+
+    let output = site.sh("quoratectl undo --crd widgets.a.io --yes");
+    assert_has(
+        &output,
+        &["create /registry/secrets/n/s", other, "Keys rolled back: 3"],
+    );
+}

@@ -223,6 +223,29 @@ impl<'a> Earlier<'a> {
         Ok(plan)
     }
 
+    /// Shows `visit` each version that an undo would go back to if no key existed now.
+    pub(super) async fn visit_old(
+        &mut self,
+        ctx: &Connected,
+        selection: &Selection,
+        visit: &mut impl FnMut(KeyValue) -> Outcome,
+    ) -> Outcome {
+        self.until = None;
+        self.read_deletions(ctx, selection).await?;
+        let mut previous = None;
+        while let Some(key) = self.next_key(previous.as_ref(), None).await? {
+            let mut old = self.old.take(&key);
+            if let Some(deleted) = &mut self.deleted {
+                old = deleted
+                    .compare(key.clone(), old, None)?
+                    .and_then(Difference::into_old);
+            }
+            old.map_or(Ok(()), &mut *visit)?;
+            previous = Some(key);
+        }
+        Ok(())
+    }
+
     /// Reads the changes up to the present, if only deletions are undone. Returns warnings about other deletions of that time, and
     /// about later changes that cannot be read.
     async fn read_deletions(

@@ -4,6 +4,7 @@ mod arguments;
 mod cluster;
 mod earlier;
 mod last_deletion;
+mod manifests;
 mod old_state;
 mod pages;
 mod report;
@@ -18,6 +19,7 @@ use quorate_undo::apply;
 use self::arguments::{Keys, Wanted};
 use self::cluster::Cluster;
 use self::earlier::Earlier;
+pub(super) use self::manifests::manifests;
 use self::pages::{Origin, Pages};
 use self::report::Report;
 use self::reversal::Reversal;
@@ -103,6 +105,13 @@ async fn run(
     report.revision = Some(revision);
     report.source = Some(earlier.old.origin().name());
     report.show_counts();
+    if report.needs_manifests {
+        let command = manifests::command(&selection) + &earlier.arguments(&ctx.flags);
+        let flags = Destination::find(ctx).await.flags;
+        report
+            .text
+            .line(&format!("To get the manifests: {command}{flags}"));
+    }
     if !earlier.has_keys {
         return report_no_match(&selection, revision);
     }

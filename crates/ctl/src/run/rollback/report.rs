@@ -18,7 +18,7 @@ const LISTED_MAX: u64 = 20;
 pub(super) enum TextOutput {
     #[default]
     Stdout,
-    /// Standard output is kept for JSON.
+    /// Standard output is kept for JSON or for manifests.
     Stderr,
 }
 
@@ -38,6 +38,9 @@ pub(super) struct Report {
     /// The keys that are left, with their reasons.
     #[serde(serialize_with = "serialize_left")]
     left: BTreeMap<String, String>,
+    /// True if one of them can come back through the API server.
+    #[serde(skip)]
+    pub(super) needs_manifests: bool,
     /// Warnings about the things that keys alone do not bring back.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
@@ -87,7 +90,7 @@ fn serialize_left<S: Serializer>(
 
 impl TextOutput {
     pub(super) fn of(flags: &Flags) -> Self {
-        match flags.string("write-out") == "json" {
+        match flags.string("write-out") == "json" || flags.bool("manifests") {
             true => Self::Stderr,
             false => Self::Stdout,
         }
@@ -128,6 +131,7 @@ impl Report {
                     }
                     _ => counts.refused += 1,
                 }
+                self.needs_manifests |= reason.leaves_manifest();
                 return self.list_left(key, reason);
             }
         };

@@ -12,7 +12,22 @@ use quorate_insight::service::Author;
 
 use crate::failure::{Failure, Outcome};
 use crate::run::backup::opened::{Location, until_signal};
+use crate::run::rollback::manifests;
 use crate::run::{Invocation, selection};
+
+/// The flags that mean nothing without `--manifests`.
+const MANIFEST_FLAGS: [&str; 10] = [
+    "exact",
+    "except-revisions",
+    "from-snapshot",
+    "kind",
+    "only-deleted",
+    "prefix-hex",
+    "to-namespace",
+    "to-revision",
+    "to-time",
+    "until-revision",
+];
 
 /// The times between which changes are shown, in milliseconds since 1970.
 #[derive(Clone, Copy)]
@@ -24,6 +39,12 @@ struct Span {
 /// Runs `history`.
 pub(in crate::run) async fn history(invocation: Invocation) -> Outcome {
     let flags = &invocation.flags;
+    if flags.bool("manifests") {
+        return until_signal(manifests(invocation)).await;
+    }
+    if let Some(name) = MANIFEST_FLAGS.iter().find(|name| flags.is_given(name)) {
+        return Err(Failure::bad_args(format!("--{name} needs --manifests")));
+    }
     let container = selection::container(flags, !invocation.args.is_empty())?;
     let selection = match (container, &invocation.args[..]) {
         (Some(container), _) => container,

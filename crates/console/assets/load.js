@@ -16,6 +16,11 @@ import { useEffect, useRef, useState } from "./vendor/hooks.js";
 
 /** Statuses that a repeated call would get again. */
 const FINAL = [401, 403, 501];
+/** Pause before a call that could not reach the cluster is repeated. */
+export const RETRY_MS = 3000;
+
+/** Returns true if the server or its cluster was unavailable. @param {CallError | undefined} error */
+export const isTransient = (error) => error?.status === 0 || error?.status === 503;
 
 /** Waits for a time, and then until the tab is visible. @param {number} ms @param {AbortSignal} signal */
 async function rest(ms, signal) {
@@ -26,7 +31,7 @@ async function rest(ms, signal) {
 }
 
 /**
- * Loads data, and again when the inputs change. With `everyMs` it polls.
+ * Loads data, and again when the inputs change. With `everyMs` it polls. It also tries again while the cluster is unavailable.
  * @template T
  * @param {(signal: AbortSignal) => Promise<T>} load
  * @param {unknown[]} inputs
@@ -52,6 +57,10 @@ export function useLoad(load, inputs, everyMs) {
           const error = asCallError(thrown);
           if (!signal.aborted) setState((last) => ({ id, round, data: last.id === id ? last.data : undefined, error }));
           if (FINAL.includes(error.status)) return;
+          if (isTransient(error) && !everyMs) {
+            await rest(RETRY_MS, signal);
+            continue;
+          }
         }
         if (!everyMs || isPaused) return;
         await rest(typeof everyMs === "number" ? everyMs : everyMs(), signal);
@@ -65,9 +74,10 @@ export function useLoad(load, inputs, everyMs) {
 /**
  * Follows the changes of the keys with a prefix. The first response has none, and tells the revision at which they begin.
  * @param {string} prefix
+ * @param {number} round A new one starts again after a refusal.
  * @param {(changes: Changes, isFirst: boolean) => void} listener
  */
-export function useChanges(prefix, listener) {
+export function useChanges(prefix, round, listener) {
   const position = useRef({ prefix, after: 0 });
   const latest = useRef(listener);
   latest.current = listener;
@@ -84,5 +94,9 @@ export function useChanges(prefix, listener) {
     latest.current(changes, after === 0);
     return changes.revision;
   };
-  return useLoad(poll, [prefix], 700);
+  const load = useLoad(poll, [prefix], 700);
+  useEffect(() => {
+    if (load.error) load.reload();
+  }, [round]);
+  return load;
 }

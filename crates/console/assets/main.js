@@ -3,9 +3,10 @@ import { asCallError, call, forgetSecret, hasToken, setToken, takeSecret, whenUn
 import { dropDraft } from "./draft.js";
 import { html } from "./html.js";
 import { Failure } from "./parts/states.js";
+import { href } from "./route.js";
 import { Shell } from "./shell.js";
 import { applyTheme } from "./theme.js";
-import { useEffect, useState } from "./vendor/hooks.js";
+import { useEffect, useRef, useState } from "./vendor/hooks.js";
 import { render } from "./vendor/preact.js";
 import { Gate, Login, SecretNeeded } from "./views/login.js";
 
@@ -15,6 +16,7 @@ function Console() {
   const [user, setUser] = useState("");
   const [asksLogin, setAsksLogin] = useState(false);
   const [hasExpired, setExpired] = useState(false);
+  const lastUser = useRef("");
 
   const open = async () => {
     try {
@@ -37,6 +39,9 @@ function Console() {
   };
   /** @param {string} name @param {string} token */
   const enter = (name, token) => {
+    // The address may name a key of the last user.
+    if (lastUser.current && lastUser.current !== name) location.replace(href("cluster"));
+    lastUser.current = name;
     setToken(token);
     setUser(name);
     setAsksLogin(false);

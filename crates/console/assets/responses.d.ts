@@ -2,7 +2,7 @@
 
 interface Session { source: string; user: string; connection_flags: string | null; has_login: boolean; allows_edits: boolean; release: string }
 
-type Counter = "reads" | "proposals" | "events" | "received_bytes" | "sent_bytes" | "cpu_seconds";
+type Counter = "reads" | "puts" | "deletions" | "events" | "received_bytes" | "sent_bytes" | "cpu_seconds";
 type Histogram = "request" | "log_sync" | "round_trip";
 type Bucket = [bound: number | null, count: number];
 interface MemberStatus {
@@ -69,7 +69,7 @@ interface Version {
 interface KeyHistory {
   editable_text: string | null; versions: Version[]; has_more: boolean; has_deletions: boolean; compact_revision: number; undo: string | null;
 }
-interface PreviewedDeletion { unix_ms: number | null; revisions: string; keys: number; first_keys: string[]; command: string }
+interface PreviewedDeletion { unix_ms: number | null; revisions: string; keys: number; first_keys: string[]; command: string | null }
 interface Change { key: string; revision: number; is_deletion: boolean }
 interface Changes { revision: number; changes: Change[]; has_gap: boolean }
 
@@ -79,7 +79,7 @@ interface Role { name: string; permissions: { type: string; keys: string }[]; pe
 interface Restorable { cluster_id: string; timeline: string; revisions: [number, number]; unix_ms: [number, number]; note: string }
 interface Backups { url: string; bytes: number; ranges: Restorable[]; problems: string[]; rehearsed_ms: [number, number] | null }
 
-interface Access { is_root: boolean; ranges: string[] }
+interface Access { is_root: boolean; may_write: boolean; ranges: string[] }
 interface DeletionExtent { keys: number; prefixes: { prefix: string; keys: number }[] }
 interface ClusterEvent { unix_ms: number; kind: string; text: string; command: string; members: string[]; deletion: DeletionExtent | null }
 interface Sample {
@@ -91,6 +91,7 @@ interface MemberDay { name: string; samples: Sample[]; periods: { unix_ms: numbe
 interface Responses {
   access: Access;
   day: { events: ClusterEvent[]; members: MemberDay[]; missing: string[] };
+  deletion: { unix_ms: number; text: string; is_back: boolean } | null;
   value: { base64: string };
   compare: { diff: DiffLine[]; is_same: boolean; is_cut: boolean };
   deleted: { keys: { name: string; revision: number; unix_ms: number }[]; next: string | null };

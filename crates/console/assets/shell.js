@@ -4,7 +4,7 @@ import { html } from "./html.js";
 import { useLoad } from "./load.js";
 import { Icon } from "./parts/icon.js";
 import { Page } from "./parts/page.js";
-import { Empty } from "./parts/states.js";
+import { Empty, Notice } from "./parts/states.js";
 import { useVerdict, VerdictBanner } from "./parts/verdict.js";
 import { href, useRoute } from "./route.js";
 import { toggleTheme } from "./theme.js";
@@ -56,7 +56,8 @@ const Unknown = () => html`
 /** @param {{session: Session, user: string, leave: () => void}} props */
 export function Shell({ session, user, leave }) {
   const { view, query } = useRoute();
-  const [verdict, name] = [useVerdict(), user || session.user];
+  const { data: verdict, error } = useVerdict();
+  const name = user || session.user;
   const access = useLoad(async (signal) => (name ? call("access", { name }, signal) : undefined), [name]).data;
   // The first view needs the role root.
   useLayoutEffect(() => {
@@ -91,6 +92,7 @@ export function Shell({ session, user, leave }) {
             <dt>Release</dt><dd>${session.release}</dd>
             <dt>Mode</dt><dd>${session.allows_edits ? "Edits allowed" : "Read-only"}</dd>
           </dl>
+          ${!session.allows_edits && html`<p class="second">To edit keys, use <code>${session.connection_flags === null ? "--console-edits" : "--allow-edits"}</code>.</p>`}
           <div class="row">
             <button type="button" onClick=${toggleTheme} aria-label="Toggle dark mode"><${Icon} name="theme" />Theme</button>
             ${session.has_login && html`<button type="button" onClick=${leave}>${user ? "Log out" : "Log in"}</button>`}
@@ -98,8 +100,9 @@ export function Shell({ session, user, leave }) {
         </footer>
       </aside>
       <main tabindex="-1" data-view=${view}>
+        ${error?.status === 0 && html`<${Notice} tone="bad"><b>This data is out of date.</b> ${error.message}<//>`}
         <${VerdictBanner} verdict=${verdict} session=${session} />
-        <${Boundary} key=${view}><${shown?.View ?? Unknown} query=${query} session=${session} user=${name} access=${access} verdict=${verdict} /><//>
+        <${Boundary} key=${view}><${shown?.View ?? Unknown} query=${query} session=${{ ...session, user: name }} user=${name} access=${access} verdict=${verdict} /><//>
       </main>
     </div>`;
 }

@@ -4,12 +4,15 @@ import { loadAll } from "./vendor/js-yaml.js";
 /** @param {unknown} error */
 const firstLine = (error) => (error instanceof Error ? error.message.split("\n")[0] : "");
 
+/** Returns true if the syntax is right, and only a tag such as `!Ref` is unknown. @param {unknown} error */
+const isUnknownTag = (error) => /^unknown \w+ tag/.test(firstLine(error) ?? "");
+
 /** Returns true if a text is YAML with a mapping or a list. Nearly any other text is valid YAML too. @param {string} text */
 export function isYaml(text) {
   try {
     return loadAll(text).some((document) => typeof document === "object" && document !== null);
-  } catch {
-    return false;
+  } catch (error) {
+    return isUnknownTag(error);
   }
 }
 
@@ -21,6 +24,6 @@ export function syntaxProblem({ key, text, wasJson, wasYaml }) {
     else if (wasYaml || /\.ya?ml$/.test(key) || /^---\n/.test(text)) loadAll(text);
     return "";
   } catch (error) {
-    return `This is not valid ${isJson ? "JSON" : "YAML"}. ${firstLine(error)}`;
+    return isUnknownTag(error) ? "" : `This is not valid ${isJson ? "JSON" : "YAML"}. ${firstLine(error)}`;
   }
 }

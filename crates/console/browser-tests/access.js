@@ -135,6 +135,16 @@ export const tests = {
     await tab.sees(".empty", "do not have permission to read this key");
   },
 
+  async "login: the next user does not get the address of the last one"({ guarded, visit }) {
+    const tab = await visit(guarded.console + address("keys", { prefix: "/private/", key: "/private/key" }));
+    await logIn(tab, "root");
+    await tab.sees("h2.key", "/private/key");
+    await tab.click("button", "Log out");
+    await logIn(tab, USER);
+    await tab.sees("[role=treeitem]", "text");
+    assert.doesNotMatch(await tab.run(() => location.href + document.body.innerText), /private/);
+  },
+
   async "edits: refused by default"({ open, visit }) {
     const tab = await visit(open.console + address("keys", { key: TEXT_KEY }));
     await tab.sees(".code");
@@ -177,9 +187,14 @@ export const tests = {
     await tab.press("Escape");
     await tab.lacks("dialog");
 
-    await tab.click("button", "Edit");
+    await tab.click("button", "Continue it");
+    await tab.sees("dialog textarea");
+    assert.equal(await tab.run(() => document.querySelector("textarea").value), "stale");
     await tab.fill("dialog textarea", "fresh");
     await submit();
+    await tab.sees("dialog .added", "fresh");
+    await submit();
+    await tab.click("dialog button", "Compare with the new version");
     await tab.sees("dialog .removed", "theirs");
     await submit();
     await tab.lacks("dialog");

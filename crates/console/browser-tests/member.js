@@ -32,7 +32,7 @@ export class Member {
   /** Starts a cluster of one. It tries again if another program has taken a port in the meantime. */
   static async start(path, flags = [], tries = 3) {
     const [url, peer] = (await freePorts(2)).map((port) => `http://127.0.0.1:${port}`);
-    const child = start(path, [
+    const all = [
       `--name=${MEMBER_NAME}`,
       `--data-dir=${newDirectory()}`,
       `--listen-client-urls=${url}`,
@@ -41,8 +41,9 @@ export class Member {
       `--initial-advertise-peer-urls=${peer}`,
       `--initial-cluster=${MEMBER_NAME}=${peer}`,
       ...flags,
-    ]);
-    const member = Object.assign(new Member(), { url, peer, child, console: `${url}/console/` });
+    ];
+    const child = start(path, all);
+    const member = Object.assign(new Member(), { url, peer, child, startAgain: () => start(path, all), console: `${url}/console/` });
     await until("a member", () => child.hasEnded || member.call("kv/range", { key: base64("ready") }));
     if (!child.hasEnded) return member;
     if (tries > 1) return Member.start(path, flags, tries - 1);

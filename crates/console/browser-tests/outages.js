@@ -37,6 +37,24 @@ export const tests = {
     for (const { child } of [member, ...others]) child.kill("SIGKILL");
   },
 
+  async "outage: each view says that it is out of date, and recovers"({ programs, visit }) {
+    const member = await Member.start(programs.quorate);
+    await member.put("/app/config", "old");
+    const views = { cluster: ".stat", space: ".stat", users: ".stat", keys: "[role=treeitem]" };
+    const tabs = await Promise.all(Object.keys(views).map((view) => visit(member.console + address(view))));
+    const seeAll = () => Promise.all(Object.values(views).map((selector, at) => tabs[at].sees(selector)));
+    await seeAll();
+    await member.child.stop();
+    for (const tab of tabs) await tab.sees(".notice", "This data is out of date");
+    await tabs[0].sees(".stat .value", "Unknown");
+    for (const tab of tabs.slice(1)) await tab.click("button", "Refresh");
+    await tabs[3].sees(".failure", "Failed to load");
+    const child = member.startAgain();
+    for (const tab of tabs) await tab.lacks(".notice.bad, .failure");
+    await seeAll();
+    await child.stop();
+  },
+
   async "outage: a full database leads to du"({ programs, visit }) {
     const member = await Member.start(programs.quorate, ["--quota-backend-bytes=2000000"]);
     let count = 0;

@@ -1,5 +1,7 @@
 // The ways from a deletion to the command that undoes it.
 import assert from "node:assert/strict";
+import { logIn } from "./access.js";
+import { PASSWORD } from "./data.js";
 import { base64, MARKUP, Member } from "./member.js";
 import { start } from "./processes.js";
 import { address } from "./views.js";
@@ -78,6 +80,64 @@ export const tests = {
     await Promise.all([source.child.stop(), shadow.child.stop()]);
   },
 
+  async "undo: a command is offered only if it works, and names the user"({ programs, visit }) {
+    const member = await Member.start(programs.quorate, ["--bcrypt-cost=4"]);
+    const remove = (key) => member.call("kv/deleterange", { key: base64(key) });
+    for (const key of ["/old/key", "/new/key"]) await member.put(key, "value");
+    await member.call("kv/compaction", { revision: (await remove("/old/key")).header.revision });
+    const { ID } = await member.call("lease/grant", { TTL: 600 });
+    await member.put("/new/lock", "holder", ID);
+    await member.call("lease/revoke", { ID });
+    await remove("/new/key");
+    await member.addUser("root", PASSWORD);
+    await member.call("auth/enable", {});
+    const tab = await visit(member.console + address("keys", { list: "deleted" }));
+    await logIn(tab, "root");
+    await tab.sees(".deletion", "No command is offered");
+    const commands = await tab.texts(".deletion .command code");
+    assert.equal(commands.length, 1);
+    assert.match(commands[0], /^quoratectl undo --exact '\/new\/key' .* --user 'root'$/);
+    await tab.click(".found .entry", "/new/lock");
+    await tab.sees(".contents .notice", "Deleted in revision");
+    assert.deepEqual(await tab.texts(".command"), []);
+    await member.child.stop();
+  },
+
+  async "undo: an open page follows a deletion and its undo, and copies without a clipboard"({ programs, visit }) {
+    const member = await Member.start(programs.quorate);
+    await member.put("/first", "");
+    const [tab, tree] = await Promise.all(["cluster", "keys"].map((view) => visit(member.console + address(view))));
+    await Promise.all([tab.sees(".stat"), tree.sees("[role=treeitem]", "first"), tree.sees("footer", "Up to revision")]);
+    await makeMistake(member);
+    await tab.sees(".notice", "deleted 120 keys");
+    await tab.click("a", "See how to undo it");
+    await tab.sees("td .command");
+    // A page without TLS has no clipboard, except at a loopback address.
+    await tab.run(() => {
+      delete Navigator.prototype.clipboard;
+      document.querySelector("td .command button").focus();
+    });
+    await tab.press("Enter");
+    await tab.sees("td .command button", "Copied");
+    await paste(programs, tab, "td");
+    await tab.click("nav a", "Cluster");
+    await tab.sees(".notice a", "See the event");
+    await tree.sees("[role=treeitem]", "shop/");
+    await member.call("kv/deleterange", { key: base64("/first") });
+    await tree.until("the end of the key", () => !document.querySelector("[role=tree]").textContent.includes("first"));
+    await member.child.stop();
+  },
+
+  async "editor: JSON that is too long with its indentation is shown as it is"({ programs, visit }) {
+    const member = await Member.start(programs.quorate, ["--console-edits"]);
+    await member.put("/app/list", JSON.stringify(Array.from({ length: 5200 }, (_, id) => ({ id, a: "x".repeat(30), b: 1, c: "y".repeat(30) }))));
+    const tab = await visit(member.console + address("keys", { key: "/app/list" }));
+    await tab.sees(".code", '"id":5199');
+    await tab.click("button", "Edit");
+    await tab.sees("textarea");
+    await member.child.stop();
+  },
+
   async "editor: broken YAML gets a warning"({ programs, visit }) {
     const member = await Member.start(programs.quorate, ["--console-edits"]);
     await member.put("/app/settings", "servers:\n  - a\n");
@@ -86,7 +146,7 @@ export const tests = {
     await tab.fill("textarea", "servers:\n  - a\n - b: [\n");
     await tab.sees("dialog .notice", "This is not valid YAML.");
     await tab.photograph("broken-yaml");
-    await tab.fill("textarea", "servers:\n  - a\n  - b\n");
+    await tab.fill("textarea", "servers:\n  - a\n  - !Ref b\n");
     await tab.lacks("dialog .notice");
     await member.child.stop();
   },

@@ -5,8 +5,9 @@
 //! | `session` | | [`Session`] |
 //! | `login` | `name`, `password` | `token`, for the field `Authorization` |
 //! | `verdict` | | the doctor's verdict if it is critical or of a shadow, or else null. It needs neither a login nor a quorum |
-//! | `access` | `name` | `is_root`, and the `ranges` that this user may read |
+//! | `access` | `name` | `is_root`, `may_write`, and the `ranges` that this user may read |
 //! | `day` | | `events`, and the load of each member |
+//! | `deletion` | | the last large deletion of the last hour, or null |
 //! | `cluster` | | members, the doctor's report, and counters for charts |
 //! | `space` | `prefix` | `Space`, and its `rows` |
 //! | `traffic`, `slow` | | `Traffic` or `SlowList`, with `missing` |
@@ -53,12 +54,13 @@ const UNAUTHENTICATED: i32 = 16;
 
 /// All calls, each with the memory that a member reserves for it, in multiples of its largest value. Those without any keep nothing
 /// but their request.
-pub const CALLS: [(&str, usize); 24] = [
+pub const CALLS: [(&str, usize); 25] = [
     ("session", 0),
     ("login", 0),
     ("verdict", 0),
     ("access", 2),
     ("day", 12),
+    ("deletion", 12),
     ("cluster", 3),
     ("space", 4),
     ("traffic", 2),
@@ -306,6 +308,7 @@ async fn call(
         "search" => keys::search(cluster, &prefix, parse_key(&fields.from)?, &fields.text).await?,
         "access" => lists::access(cluster, fields.name).await?,
         "day" => cluster::day(cluster).await?,
+        "deletion" => cluster::deletion(cluster).await?,
         "history" => versions::history(cluster, &key, fields.before, fields.count, extras).await?,
         "value" => json!({"base64": Binary(versions::value(cluster, &key, fields.version).await?)}),
         "compare" => {

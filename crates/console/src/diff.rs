@@ -33,13 +33,13 @@ pub(crate) fn diff(old: &str, new: &str) -> Vec<DiffLine> {
             lines.push(('@', format!("line {}", context_start + 1)));
         }
         push_lines(&mut lines, ' ', &new[context_start..added_start]);
-        push_lines(&mut lines, '-', removed);
-        push_lines(&mut lines, '+', added);
         if let ([before], [after]) = (removed, added)
             && let Some(remark) = place_of_change(before, after)
         {
             lines.push(('@', remark));
         }
+        push_lines(&mut lines, '-', removed);
+        push_lines(&mut lines, '+', added);
         let next_start = hunks
             .peek()
             .map_or(new.len(), |next| next.after.start as usize);
@@ -104,6 +104,6 @@ mod tests {
     fn change_in_a_long_line_is_quoted() {
         let line = |middle| format!("{0}{middle}{0}", "é".repeat(300));
         let lines = diff(&line("old"), &line("new"));
-        assert!(lines[2].1.starts_with("from column 301: ") && lines[2].1.contains("énewé"));
+        assert!(lines[0].1.starts_with("from column 301: ") && lines[0].1.contains("énewé"));
     }
 }

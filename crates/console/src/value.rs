@@ -123,10 +123,14 @@ impl Value {
             lines: 1,
             limits,
         };
-        let written = match format {
-            Format::Json => indent(source, &mut out),
-            _ => source.chars().try_for_each(|c| out.push(c)),
-        };
+        let mut written = (format == Format::Json)
+            .then(|| indent(source, &mut out))
+            .flatten();
+        // JSON that is too long with its indentation may fit as it is.
+        if written.is_none() && (format != Format::Json || source.len() <= limits.text_bytes) {
+            (out.text, out.lines) = (String::new(), 1);
+            written = source.chars().try_for_each(|c| out.push(c));
+        }
         let is_dump_cut = format == Format::Binary && value.len() > BINARY_BYTES_MAX;
         Self {
             format,

@@ -1,12 +1,14 @@
 //! Metrics of a server, from the text format of Prometheus.
 
 /// Beginnings of the series that the doctor, the console and the samples of a day use.
-const USED: [&str; 14] = [
+const USED: [&str; 16] = [
     "etcd_debugging_mvcc_events_total",
     "etcd_debugging_mvcc_keys_total",
     "etcd_debugging_mvcc_watcher_total",
     "etcd_disk_wal_fsync_duration_seconds",
     "etcd_mvcc_db_total_size_in_use_in_bytes",
+    "etcd_mvcc_delete_total",
+    "etcd_mvcc_put_total",
     "etcd_network_active_peers",
     "etcd_network_client_grpc_",
     "etcd_network_peer_round_trip_time_seconds",

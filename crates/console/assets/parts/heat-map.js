@@ -30,6 +30,12 @@ function ratesOf({ unix_ms, column_ms, columns_max, prefixes, columns }, measure
   return { startMs, low, high, rows: rows.filter(({ rates }) => rates.some((rate) => rate > 0)) };
 }
 
+/** Returns the name of a row. One that does not end with a separator may be the beginning of longer keys. @param {string | null} prefix */
+function nameOf(prefix) {
+  if (!prefix) return prefix === null ? "other prefixes" : "all keys";
+  return /[/:]$/.test(prefix) ? prefix : `${prefix}…`;
+}
+
 /** @param {{heat: Heat, measure: Measure}} props */
 export function HeatMap({ heat, measure }) {
   const { startMs, low, high, rows } = useMemo(() => ratesOf(heat, measure), [heat, measure]);
@@ -42,7 +48,6 @@ export function HeatMap({ heat, measure }) {
   if (rows.length === 0) return html`<${Empty} icon="traffic" title="No matching traffic">Counters reset when a member restarts.<//>`;
 
   const timeOf = (/** @type {number} */ column) => clock(startMs + column * heat.column_ms);
-  const nameOf = (/** @type {string | null} */ prefix) => (prefix === null ? "other prefixes" : prefix || "all keys");
   /** @param {number} row @returns {(event: PointerEvent & {currentTarget: Element}) => void} */
   const point = (row) => (event) => {
     const { left, width } = event.currentTarget.getBoundingClientRect();

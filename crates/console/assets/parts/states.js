@@ -40,7 +40,8 @@ export function Failure({ error, retry, denied }) {
  */
 export function whenLoaded({ data, error, reload }, show, denied) {
   if (data === undefined) return error ? html`<${Failure} error=${error} retry=${reload} denied=${denied} />` : html`<${Waiting} />`;
-  return html`${error && html`<${Notice} tone="bad"><b>This data is out of date.</b> ${error.message}<//>`}${show(data)}`;
+  // The shell says it for all views if the server is unreachable.
+  return html`${error && error.status !== 0 && html`<${Notice} tone="bad"><b>This data is out of date.</b> ${error.message}<//>`}${show(data)}`;
 }
 
 /** Names the members that a result lacks. @param {{missing: string[]}} props */

@@ -2,7 +2,7 @@
 import { call } from "../api.js";
 import { html } from "../html.js";
 import { useLoad } from "../load.js";
-import { useRef } from "../vendor/hooks.js";
+import { useRef, useState } from "../vendor/hooks.js";
 import { Icon } from "./icon.js";
 
 /** Shows what is between backticks as code. @param {string} text */
@@ -11,19 +11,24 @@ export const withCode = (text) => text.split("`").map((part, at) => (at % 2 ? ht
 /** @param {string} urls */
 const endpointsFlag = (urls) => ` --endpoints '${urls.replaceAll("'", "%27")}'`;
 
+/** Returns the flags that reach the member that serves the page, as its user. @param {Session} session */
+const ownFlags = ({ user }) => endpointsFlag(location.origin) + (user && ` --user '${user.replaceAll("'", "'\\''")}'`);
+
 /**
  * Shows a command with the flags that reach this cluster, or else the `source` of a shadow.
  * @param {{command: string, session: Session, source?: string | null}} props
  */
 export function Command({ command, session, source }) {
-  const text = command + (source ? endpointsFlag(source) : (session.connection_flags ?? endpointsFlag(location.origin)));
+  const text = command + (source ? endpointsFlag(source) : (session.connection_flags ?? ownFlags(session)));
   const code = useRef(/** @type {HTMLElement | null} */ (null));
-  // A page without TLS has no clipboard, and leaves the command selected.
-  const copy = () => {
+  const [copied, setCopied] = useState("");
+  const copy = async () => {
     if (code.current) getSelection()?.selectAllChildren(code.current);
-    navigator.clipboard?.writeText(text).catch(() => {});
+    // A page without TLS has no clipboard, but may copy its selection.
+    const isCopied = await (navigator.clipboard?.writeText(text).then(() => true, () => false) ?? document.execCommand("copy"));
+    setCopied(isCopied ? text : "");
   };
-  return html`<p class="row command"><code ref=${code}>${text}</code><button type="button" onClick=${copy}>Copy</button></p>`;
+  return html`<p class="row command"><code ref=${code}>${text}</code><button type="button" onClick=${copy}>${copied === text ? "Copied" : "Copy"}</button></p>`;
 }
 
 /** @typedef {{session: Session, verdict?: Verdict | null}} Destination */
@@ -36,7 +41,7 @@ export const UndoCommand = ({ command, destination: { session, verdict } }) => h
       ${verdict?.source && " It writes to the source of this shadow, and needs your credentials for that."}</p>
   </div>`;
 
-export const useVerdict = () => useLoad((signal) => call("verdict", {}, signal), [], 3000).data;
+export const useVerdict = () => useLoad((signal) => call("verdict", {}, signal), [], 3000);
 
 /** @param {{verdict?: Verdict | null, session: Session}} props */
 export function VerdictBanner({ verdict: data, session }) {

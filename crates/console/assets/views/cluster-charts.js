@@ -111,10 +111,12 @@ export function ClusterCharts({ history, days }) {
       values: [...minutes.map(([, samples]) => samples.get(name)?.[field] || null), ...values(id)],
     }));
 
+  // Each member applies each write. The earlier minutes count the operations in a transaction too.
+  const [puts, deletions] = [rates("puts", Math.max), rates("deletions", Math.max)];
+  const writes = puts.map((value, at) => (value === null ? null : value + (deletions[at] ?? 0)));
   const operations = [
     line("reads", rates("reads"), "reads"),
-    // Each member applies each write.
-    line("writes", rates("proposals", Math.max), "writes"),
+    line("writes", writes, "writes"),
     line("events", rates("events")),
   ];
   const requests = [line("median", percentiles("request", 0.5)), line("99th percentile", percentiles("request", 0.99), "request_p99", Math.max)];

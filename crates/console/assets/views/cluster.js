@@ -69,13 +69,14 @@ function ShadowStats({ shadow, tone }) {
       note=${isCompared && `At revision ${shadow.compared_revision}, ${duration(since(shadow.compared_unix_ms))} ago`} />`;
 }
 
-/** @param {{cluster: Cluster}} props */
-function Summary({ cluster: { members, doctor, shadow } }) {
+/** @param {{cluster: Cluster, isStale: boolean}} props */
+function Summary({ cluster: { members, doctor, shadow }, isStale }) {
   const leader = members.find(({ status }) => status?.is_leader) ?? members.find(({ id }) => members.some(({ status }) => status?.leader === id));
   const told = leader?.status ? leader : members.find(({ status }) => status);
   const { tolerated_failures: spare, has_quorum, verdict } = doctor;
   const outage = has_quorum ? "Failing" : has_quorum === false ? "No quorum" : "Leader unreachable";
-  const [tone, health] = { ok: ["good", "Healthy"], warning: ["warn", "Needs attention"], critical: ["bad", outage] }[verdict.severity];
+  const known = { ok: ["good", "Healthy"], warning: ["warn", "Needs attention"], critical: ["bad", outage] }[verdict.severity];
+  const [tone, health] = isStale ? ["", "Unknown"] : known;
   const status = told?.status;
   return html`
     <div class="stats">
@@ -89,13 +90,14 @@ function Summary({ cluster: { members, doctor, shadow } }) {
     </div>`;
 }
 
-/** Age up to which a large deletion is mentioned. */
-const DELETION_AGE_MS_MAX = 3_600_000;
-
-/** @param {{events: ClusterEvent[], nowMs: number}} props */
-function RecentDeletion({ events, nowMs }) {
-  const last = events.findLast(({ kind, unix_ms }) => kind === "deletion" && nowMs - unix_ms < DELETION_AGE_MS_MAX);
-  return last && html`<${Notice}><span class="wraps">At ${moment(last.unix_ms)}, ${last.text}.</span> <a href=${href("day")}>See how to undo it</a><//>`;
+/** Mentions the last large deletion. The page works without it, as it does with etcd. */
+function RecentDeletion() {
+  const last = useLoad((signal) => call("deletion", {}, signal), [], 5000).data;
+  return last && html`
+    <${Notice} tone=${last.is_back ? "plain" : "warn"}>
+      <span class="wraps">At ${moment(last.unix_ms)}, ${last.text}.</span>${" "}
+      <a href=${href("day")}>${last.is_back ? "See the event" : "See how to undo it"}</a>
+    <//>`;
 }
 
 /** Leaves out the finding that stands above the view. @param {{doctor: Doctor, verdict?: Verdict | null, session: Session}} props */
@@ -128,8 +130,8 @@ export function ClusterView({ verdict, session }) {
   return html`
     <${Page} title="Cluster" about=${about} tools=${html`<${Live} loads=${[load]} />`}>
       ${whenLoaded(load, ({ cluster, history }) => html`
-        <${Summary} cluster=${cluster} />
-        <${RecentDeletion} events=${day?.events ?? []} nowMs=${cluster.unix_ms} />
+        <${Summary} cluster=${cluster} isStale=${Boolean(load.error)} />
+        <${RecentDeletion} />
         ${cluster.doctor.findings.length > 0 && html`<${Findings} doctor=${cluster.doctor} session=${session} verdict=${verdict} />`}
         <${Card} title="Members">${memberTable(cluster.members)}<//>
         <${ClusterCharts} history=${history} days=${day?.members ?? []} />

@@ -12,7 +12,7 @@ import { go, href } from "../route.js";
 
 const [MINUTE_MS, PERIOD_MS, DAY_MS] = [60_000, 900_000, 86_400_000];
 /** @type {Record<string, string | undefined>} */
-const TONES = { alarm: "bad", deletion: "bad", repair: "warn", restore: "warn", election: "accent" };
+const TONES = { alarm: "bad", deletion: "bad", change: "warn", repair: "warn", restore: "warn", election: "accent" };
 const SUMS = /** @type {const} */ (["reads", "writes", "bytes", "scanned", "events"]);
 
 /** @type {{title: string, of: (sample: Sample) => number, format: (value: number) => string, least: number}[]} */
@@ -44,10 +44,10 @@ const Events = ({ events, destination }) => html`
     ${table("Events", [...events].reverse(), [
       { title: "Time", cell: ({ unix_ms }) => dateTime(unix_ms) },
       { title: "Kind", cell: ({ kind }) => html`<${Badge} tone=${TONES[kind]}>${kind}<//>` },
-      { title: "Event", kind: "wide", cell: ({ text, deletion, command }) => html`
+      { title: "Event", kind: "wide", cell: ({ kind, text, deletion, command }) => html`
         <div class="wraps">
           ${text}
-          ${deletion && html`<${Prefixes} deletion=${deletion} />`}
+          ${kind === "deletion" && deletion && html`<${Prefixes} deletion=${deletion} />`}
           ${command && html`<${UndoCommand} command=${command} destination=${destination} />`}
         </div>` },
     ], 12)}

@@ -12,10 +12,10 @@ const ROWS_MAX = 200;
 
 /** @typedef {{id: string, seenMs: number, change?: Change}} Seen Without a change, it stands for those that are left out. */
 
-/** @param {{prefix: string}} props */
-export function KeyChanges({ prefix }) {
+/** @param {{prefix: string, round: number}} props */
+export function KeyChanges({ prefix, round }) {
   const [rows, setRows] = useState(/** @type {Seen[]} */ ([]));
-  const load = useChanges(prefix, ({ changes, has_gap, revision }) => {
+  const load = useChanges(prefix, round, ({ changes, has_gap, revision }) => {
     const seenMs = Date.now();
     const added = changes.map((change) => ({ id: `${change.revision} ${change.key}`, seenMs, change })).reverse();
     setRows((old) => [...added, ...(has_gap ? [{ id: `gap ${revision}`, seenMs }] : []), ...old].slice(0, ROWS_MAX));

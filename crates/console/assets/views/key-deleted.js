@@ -43,7 +43,9 @@ const Deletion = ({ deletion: { keys, first_keys, revisions, unix_ms, command },
       ${first_keys.map((key) => html`<li><a class="key" href=${hrefOf(key)}>${key}</a></li>`)}
       ${keys > first_keys.length && html`<li class="muted">and ${count(keys - first_keys.length)} more</li>`}
     </ul>
-    <${UndoCommand} command=${command} destination=${destination} />
+    ${command
+      ? html`<${UndoCommand} command=${command} destination=${destination} />`
+      : html`<p class="second">No command is offered, because the keys had leases or their history is compacted.</p>`}
   </article>`;
 
 /** Shows the last deletions below a prefix, and how to undo them. @param {{prefix: string, destination: Destination}} props */

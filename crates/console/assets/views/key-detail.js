@@ -25,7 +25,7 @@ function useVersions(key, upTo, showsSecrets, round, follows) {
   const fields = { key, before: upTo && upTo + 1, shows_secrets: showsSecrets };
   const load = useLoad((signal) => call("history", fields, signal), [fields]);
   const [changed, setChanged] = useState(0);
-  const changes = useChanges(key, ({ changes: all, has_gap }, isFirst) => {
+  const changes = useChanges(key, round, ({ changes: all, has_gap }, isFirst) => {
     if (isFirst || has_gap || all.some((change) => change.key === key)) setChanged((last) => last + 1);
   });
   // A reload waits for the one before it, so a key that changes all the time still gets shown.
@@ -131,9 +131,8 @@ const DeletedNotice = ({ deletion: { revision, unix_ms, author }, command, desti
 
 const NotStored = () => html`<${Empty} title="This version is not stored">It was compacted, or the key did not change at that revision.<//>`;
 
-/** @param {{name: string, query: import("../route.js").Query, round: number, destination: Destination, setEdit: (edit: import("../draft.js").Edit) => void}} props */
-export function KeyDetail({ name, query, round, destination, setEdit }) {
-  const allowsEdits = destination.session.allows_edits;
+/** @param {{name: string, query: import("../route.js").Query, round: number, destination: Destination, allowsEdits: boolean, setEdit: (edit: import("../draft.js").Edit) => void}} props */
+export function KeyDetail({ name, query, round, destination, allowsEdits, setEdit }) {
   const [showsSecrets, setShowsSecrets] = useState(false);
   const [upTo = 0, revision = 0, base = 0] = [query.upto, query.revision, query.base].map((text) => Math.max(0, Number.parseInt(text ?? "", 10) || 0));
   // An address with a revision leads to that version, even if it is not on the first page.

@@ -47,7 +47,8 @@ export function KeySearch({ prefix, text, chosen }) {
           <span class="key">${marked(key, text)}</span>
         </a>`)}
       ${error && html`<${Failure} error=${error} retry=${() => setRunning(true)} denied=${DENIED} />`}
-      ${keys.length === 0 && next === null && html`<${Empty} icon="search" title="No matching keys" />`}
+      ${keys.length === 0 && next === null && html`
+        <${Empty} icon="search" title="No matching keys"><a href=${hrefWith({ list: "deleted" })}>Search the deleted keys</a><//>`}
     </div>
     <footer>
       <span role="status">${count(keys.length)} found in ${next === null ? "all" : "the first"} ${plural(searched, "key")}</span>

@@ -2,6 +2,7 @@
 import { asCallError, call } from "../api.js";
 import { count, plural } from "../format.js";
 import { html } from "../html.js";
+import { isTransient, RETRY_MS, useChanges } from "../load.js";
 import { Icon } from "../parts/icon.js";
 import { Empty, Failure, Waiting } from "../parts/states.js";
 import { go } from "../route.js";
@@ -23,6 +24,22 @@ export const DENIED = "Type a prefix you have permission to read, then press Ent
 /** @param {TreeRow} row */
 const idOf = ({ kind, name }) => `${kind} ${name}`;
 
+/** Reads the pages of a level that follow `page`, until it has `wanted` entries. @param {string} prefix @param {KeyLevel | undefined} page @param {number} wanted */
+async function readLevel(prefix, page, wanted) {
+  let level = page;
+  do {
+    const more = await call("keys", { prefix, from: level?.next ?? "" });
+    level = { ...more, entries: [...(level?.entries ?? []), ...more.entries] };
+  } while (level.next !== null && level.entries.length < wanted);
+  return level;
+}
+
+/** Returns true if a change may add an entry to a level, or take one away. @param {string} prefix @param {KeyLevel} page @param {Change} change */
+function affects(prefix, { entries, next }, { key, is_deletion }) {
+  if (!key.startsWith(prefix) || (next !== null && key >= next)) return false;
+  return is_deletion || !entries.some(({ name, keys }) => (keys === undefined ? key === name : key.startsWith(name)));
+}
+
 /** Keeps the levels that are open. @param {string} root @param {string} chosen @param {number} round */
 function useLevels(root, chosen, round) {
   const levels = useRef(/** @type {Map<string, Level>} */ (new Map())).current;
@@ -37,8 +54,8 @@ function useLevels(root, chosen, round) {
     levels.set(prefix, waiting);
     redraw({});
     /** @type {Level} */
-    const level = await call("keys", { prefix, from: (goesOn && old?.next) || "" }).then(
-      (page) => ({ page: goesOn && old ? { ...page, entries: [...old.entries, ...page.entries] } : page }),
+    const level = await readLevel(prefix, goesOn ? old : undefined, old?.entries.length ?? 0).then(
+      (page) => ({ page }),
       (error) => ({ page: goesOn ? old : undefined, error: asCallError(error) }),
     );
     if (levels.get(prefix) !== waiting) return;
@@ -58,7 +75,24 @@ function useLevels(root, chosen, round) {
   useEffect(() => {
     for (const prefix of new Set([root, ...levels.keys()])) open(prefix);
   }, [round]);
-  useEffect(() => () => levels.clear(), []);
+  // Levels that are outdated or have failed are read again, but not for each change.
+  const outdated = useRef(/** @type {Set<string>} */ (new Set())).current;
+  useChanges(root, round, ({ changes, has_gap }) => {
+    for (const [prefix, { page }] of levels) {
+      if (page && (has_gap || changes.some((change) => affects(prefix, page, change)))) outdated.add(prefix);
+    }
+  });
+  useEffect(() => {
+    const timer = setInterval(() => {
+      for (const [prefix, { error, isBusy }] of levels) {
+        if (!isBusy && !document.hidden && (outdated.delete(prefix) || isTransient(error))) open(prefix);
+      }
+    }, RETRY_MS);
+    return () => {
+      clearInterval(timer);
+      levels.clear();
+    };
+  }, []);
   return { levels, open, close };
 }
 

@@ -1,9 +1,9 @@
 // Keys: a tree or a search on the left, a key or the live changes on the right.
-import { findDraft } from "../draft.js";
+import { dropDraft, findDraft } from "../draft.js";
 import { html } from "../html.js";
 import { Icon } from "../parts/icon.js";
 import { Choice, Crumbs, chosenOf, Page } from "../parts/page.js";
-import { Empty } from "../parts/states.js";
+import { Empty, Notice } from "../parts/states.js";
 import { KeyRange } from "../parts/table.js";
 import { go, href } from "../route.js";
 import { useLayoutEffect, useState } from "../vendor/hooks.js";
@@ -56,15 +56,22 @@ export function KeysView({ query, session, user, access, verdict }) {
   const only = own?.length === 1 && own[0]?.endsWith("*") ? own[0].slice(0, -1) : "";
   const prefix = query.prefix || only;
   const [round, setRound] = useState(0);
-  const [edit, setEdit] = useState(() => (session.allows_edits ? findDraft(user) : null));
+  const allowsEdits = session.allows_edits && access?.may_write !== false;
+  const [edit, setEdit] = useState(() => (allowsEdits ? findDraft(user) : null));
+  // Escape closes the editor, and keeps its draft.
+  const draft = allowsEdits && !edit && findDraft(user);
   const refresh = () => setRound((last) => last + 1);
+  const discard = () => {
+    dropDraft();
+    refresh();
+  };
   /** @param {string} name */
   const edited = (name) => {
     refresh();
     go({ key: name, revision: "", upto: "" });
   };
   const tools = html`
-    ${session.allows_edits && html`<button type="button" onClick=${() => setEdit({ action: "create", key: prefix, revision: 0, text: "" })}>New key</button>`}
+    ${allowsEdits && html`<button type="button" onClick=${() => setEdit({ action: "create", key: prefix, revision: 0, text: "" })}>New key</button>`}
     <${Choice} field="list" label="List" chosen=${chosenOf(LISTS, query.list).name} choices=${LISTS} />
     <button type="button" onClick=${refresh}><${Icon} name="refresh" />Refresh</button>`;
   const crumbs = html`<${Crumbs} prefix=${prefix} link=${(/** @type {string} */ above) => href("keys", { prefix: above, key })} />`;
@@ -77,13 +84,19 @@ export function KeysView({ query, session, user, access, verdict }) {
   };
   const destination = { session, verdict };
   const detail = () => {
-    if (key) return html`<${KeyDetail} key=${key} name=${key} query=${query} round=${round} destination=${destination} setEdit=${setEdit} />`;
+    if (key) return html`<${KeyDetail} key=${key} name=${key} query=${query} round=${round} destination=${destination} allowsEdits=${allowsEdits} setEdit=${setEdit} />`;
     if (choices) return null;
     if (query.list === "deleted") return html`<${LastDeletions} key=${JSON.stringify([prefix, round])} prefix=${prefix} destination=${destination} />`;
-    return html`<${KeyChanges} key=${prefix} prefix=${prefix} />`;
+    return html`<${KeyChanges} key=${prefix} prefix=${prefix} round=${round} />`;
   };
   return html`
     <${Page} title="Keys" about=${crumbs} tools=${tools}>
+      ${draft && html`
+        <${Notice}>
+          Your draft of <span class="key whole">${draft.key}</span> is not saved.${" "}
+          <button type="button" class="link" onClick=${() => setEdit(draft)}>Continue it</button>${" or "}
+          <button type="button" class="link" onClick=${discard}>discard it</button>.
+        <//>`}
       <div class="browser">
         <section class="card pane" aria-label="Keys">
           <div class="fields">

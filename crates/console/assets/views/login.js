@@ -21,7 +21,7 @@ export const SecretNeeded = () => html`
 
 /** @param {{session: Session, hasExpired: boolean, enter: (name: string, token: string) => void}} props */
 export function Login({ session, hasExpired, enter }) {
-  const verdict = useVerdict();
+  const verdict = useVerdict().data;
   const [problem, setProblem] = useState("");
   const [isBusy, setBusy] = useState(false);
   useLayoutEffect(() => {

@@ -42,7 +42,8 @@ function limitTable(rows) {
     order: ({ used, limits }) => used[resource] / (limits[resource] || Infinity),
   });
   /** @param {Limited} row */
-  const state = ({ reached, is_enforced }) => reached && html`<${Badge} tone=${is_enforced ? "bad" : "warn"}>${is_enforced ? "At its limit" : "Warning"}<//>`;
+  const state = ({ reached, is_enforced }) =>
+    reached ? html`<${Badge} tone=${is_enforced ? "bad" : "warn"}>${is_enforced ? "At its limit" : "Warning"}<//>` : "Within its limits";
   /** @type {import("../parts/table.js").Column<Limited>[]} */
   const columns = [
     { title: "Prefix", kind: "wide", cell: ({ prefix }) => html`<a class="key" title=${prefix} href=${href("space", { prefix })}>${prefix || "all keys"}</a>` },
@@ -58,6 +59,7 @@ function limitTable(rows) {
 /** @param {{space: Space, prefix: string}} props */
 function Report({ space, prefix }) {
   const { root, has_history } = space;
+  const limits = space.limits.filter((row) => row.reached || Object.values(row.limits).some((limit) => limit > 0));
   const window = `last ${duration(space.window_ms / 1000)}`;
   const tools = html`
     <${Swatch} color="live">Live<//>${has_history && html`<${Swatch} color="history">History<//>`}
@@ -73,7 +75,7 @@ function Report({ space, prefix }) {
       ${space.file_bytes > 0 && html`<${Stat} label="Database file" value=${bytes(space.file_bytes)} tone=${space.is_full ? "bad" : ""}
         note="${bytes(space.free_bytes)} of it free${space.quota_bytes > 0 ? `; the quota is ${bytes(space.quota_bytes)}` : ""}" />`}
     </div>
-    ${space.limits.length > 0 && html`<${Card} title="Limits">${limitTable(space.limits)}<//>`}
+    ${limits.length > 0 && html`<${Card} title="Limits">${limitTable(limits)}<//>`}
     <${Card} title=${html`<${Crumbs} prefix=${prefix} link=${(/** @type {string} */ above) => href("space", { prefix: above })} />`} tools=${tools}>
       ${sizeOf(root) > 0
         ? html`<${Treemap} key=${prefix} root=${root} hasHistory=${has_history} />`

@@ -3,6 +3,7 @@ use std::collections::BTreeMap;
 
 use quorate_insight::Metrics;
 use quorate_insight::doctor::{Examined, Report};
+use quorate_insight::events::Kind;
 use quorate_insight::heat::{COLUMNS, OTHERS, Span, keep_heaviest};
 use quorate_insight::operator::{
     EventsRequest, EventsResponse, LastDayRequest, LastDayResponse, ShadowStatusRequest,
@@ -10,7 +11,7 @@ use quorate_insight::operator::{
 };
 use quorate_insight::query::{self, Failure};
 use quorate_insight::service::{ActivityRequest, MemberActivity};
-use quorate_insight::text::escape;
+use quorate_insight::text::{escape, unescape};
 use quorate_insight::traffic::Counts;
 use quorate_proto::etcdserverpb as pb;
 use serde_json::{Value as Json, json};
@@ -19,10 +20,13 @@ use super::Cluster;
 
 /// Number of rows of the heat map.
 const PREFIXES_MAX: usize = 24;
+/// Age up to which a large deletion is mentioned, in milliseconds.
+const DELETION_AGE_MS_MAX: u64 = 3_600_000;
 
 /// Counters and histograms of the charts, each with its metric.
-const COUNTERS: [(&str, &str); 5] = [
-    ("proposals", "etcd_server_proposals_applied_total"),
+const COUNTERS: [(&str, &str); 6] = [
+    ("puts", "etcd_mvcc_put_total"),
+    ("deletions", "etcd_mvcc_delete_total"),
     ("events", "etcd_debugging_mvcc_events_total"),
     (
         "received_bytes",
@@ -132,10 +136,34 @@ fn range_calls(metrics: &Metrics) -> f64 {
     ranges.fold(0.0, |sum, (_, count)| sum + count)
 }
 
+/// Returns the last large deletion of the last hour, if there is one, and whether its first key is back.
+pub(super) async fn deletion(cluster: &impl Cluster) -> Result<Json, Failure> {
+    let since_unix_ms = cluster.unix_time_ms().saturating_sub(DELETION_AGE_MS_MAX);
+    let response: EventsResponse =
+        query::operate(cluster, "Events", EventsRequest { since_unix_ms }).await?;
+    let mut events = response.events.into_iter();
+    let Some(event) = events.rfind(|event| event.kind == Kind::Deletion.name()) else {
+        return Ok(Json::Null);
+    };
+    let extent = event.deletion.unwrap_or_default();
+    let request = pb::RangeRequest {
+        key: unescape(&extent.first_key).into(),
+        keys_only: true,
+        ..pb::RangeRequest::default()
+    };
+    let found = query::range(cluster, request).await.unwrap_or_default();
+    let is_back = found
+        .kvs
+        .iter()
+        .any(|kv| kv.create_revision > extent.first_revision);
+    Ok(json!({"unix_ms": event.unix_ms, "text": event.text, "is_back": is_back}))
+}
+
 /// Returns the events and the load of the last day.
 pub(super) async fn day(cluster: &impl Cluster) -> Result<Json, Failure> {
-    let events: EventsResponse =
+    let mut events: EventsResponse =
         query::operate(cluster, "Events", EventsRequest::default()).await?;
+    query::complete_commands(cluster, &mut events.events, false).await?;
     let day: LastDayResponse = query::operate(cluster, "LastDay", LastDayRequest {}).await?;
     Ok(json!({"events": events.events, "members": day.members, "missing": events.missing}))
 }

@@ -73,12 +73,15 @@ pub(super) async fn access(cluster: &impl Cluster, name: String) -> Result<Json,
     let user: pb::AuthUserGetResponse = cluster.call("/etcdserverpb.Auth/UserGet", request).await?;
     let is_root = user.roles.iter().any(|role| role == "root");
     let mut ranges = BTreeSet::new();
+    let mut may_write = is_root;
     // Root may read everything, so its roles need not be looked up.
     let roles = if is_root { Vec::new() } else { user.roles };
     for role in roles.into_iter().take(NAMES_MAX) {
         let request = pb::AuthRoleGetRequest { role };
         let role: pb::AuthRoleGetResponse =
             cluster.call("/etcdserverpb.Auth/RoleGet", request).await?;
+        let mut types = role.perm.iter().map(|permission| permission.perm_type());
+        may_write |= types.any(|granted| granted != PermissionType::Read);
         let readable = role
             .perm
             .iter()
@@ -87,7 +90,7 @@ pub(super) async fn access(cluster: &impl Cluster, name: String) -> Result<Json,
             .map(|permission| range_text(&permission.key, &permission.range_end, KEY_BYTES_MAX));
         ranges.extend(texts.take(NAMES_MAX.saturating_sub(ranges.len())));
     }
-    Ok(json!({"is_root": is_root, "ranges": ranges}))
+    Ok(json!({"is_root": is_root, "may_write": may_write, "ranges": ranges}))
 }
 
 /// Returns whether authentication is enabled, and the first users and roles.

@@ -1,12 +1,12 @@
 //! Tests of the console's API, and the run of its tests in a browser.
 
-use std::io::{Read as _, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Shutdown, TcpStream};
 use std::process::Command;
 use std::time::Duration;
 
 use quorate_integration_tests::http1::Request;
-use quorate_integration_tests::{ServerSetup, client_tls, quoratectl, runtime};
+use quorate_integration_tests::{Binary, Ctl, ServerSetup, client_tls, quoratectl, runtime};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -251,6 +251,43 @@ fn long_keys_are_cut_in_all_lists() {
     }
     let long = json!({"prefix": "a".repeat(100_000)});
     assert_eq!(api("space", &long).send(&endpoint).unwrap().status, 400);
+}
+
+#[test]
+#[ignore = "needs a real etcd"]
+fn console_of_quoratectl_browses_and_edits_etcd() {
+    let setup = ServerSetup::new(&Binary::etcd().unwrap()).unwrap();
+    let _etcd = setup.start().unwrap();
+    run(&setup.endpoint(), &["put /a/1 old"]);
+    let mut command = Ctl::at(&setup.endpoint());
+    let mut console = command.line("console --allow-edits").spawn();
+    let mut url = String::new();
+    let mut output = BufReader::new(console.stdout.take().unwrap());
+    output.read_line(&mut url).unwrap();
+    let (_, url) = url.trim().split_once("http://").unwrap();
+    let (address, secret) = url.split_once("/console/#secret=").unwrap();
+    let call = |name, body| post(address, name, &format!("Authorization: {secret}"), &body);
+    let responses = [
+        call("cluster", json!({})),
+        call("keys", json!({"prefix": "/a/"})),
+        call("space", json!({})),
+        call("put", json!({"key": "/a/1", "revision": 2, "value": "new"})),
+        call("history", json!({"key": "/a/1"})),
+        call("day", json!({})),
+    ];
+    console.kill().unwrap();
+    console.wait().unwrap();
+    let expected = [
+        r#""is_leader":true"#,
+        r#""name":"/a/1""#,
+        r#""has_history":false"#,
+        r#""revision":3"#,
+        "--to-revision 2 --until-revision 3",
+        "501 Not Implemented",
+    ];
+    for (response, part) in responses.iter().zip(expected) {
+        assert_has(response, &[part]);
+    }
 }
 
 #[test]

@@ -143,7 +143,7 @@ impl Leases {
     /// or if the lease has expired and waits for its revocation. A TTL of 0 in the reply means that the lease is gone.
     ///
     /// In a cluster of several members, a lease counts as gone if a committed but unapplied revocation is known to
-    /// succeed, because another member may have acknowledged the revocation. If finding that out is too much work now,
+    /// succeed, because another member may have acknowledged the revocation. If that is not certain yet,
     /// the renewal waits until the entries are applied.
     pub(crate) fn renew_now(
         &mut self,

@@ -1,7 +1,8 @@
 //! Tests of leases whose renewal or revocation must wait.
-use quorate_core::{Error, Request, Submission, SubmitResult, request_timeout_ms};
-use quorate_proto::LeaseId;
+use quorate_auth::Identity;
+use quorate_core::{Error, Proposal, Request, Submission, SubmitResult, request_timeout_ms};
 use quorate_proto::etcdserverpb as pb;
+use quorate_proto::{LeaseId, authpb};
 
 use super::Scenario;
 use crate::plan::Limits;
@@ -118,11 +119,15 @@ fn begin_long_write(world: &mut Scenario, leader: u64) -> (u64, quorate_core::Lo
         ..Default::default()
     };
     let token = world.propose(leader, Request::DeleteRange(delete));
+    (token, take_long_write(world, leader))
+}
+
+fn take_long_write(world: &mut Scenario, leader: u64) -> quorate_core::LongWriteResult {
     let result = (0..1_000).find_map(|_| {
         world.run_ms(1);
         world.world.running(leader)?.long_write.take()
     });
-    (token, result.expect("the deletion becomes a job"))
+    result.expect("the deletion becomes a job")
 }
 
 #[test]
@@ -168,6 +173,68 @@ fn lease_that_a_follower_has_revoked_is_not_renewed_during_a_long_write() {
         world.wait(renewal, 50),
         SubmitResult::LeaseRenewed { ttl_s: 0 }
     ));
+}
+
+#[test]
+fn lease_is_not_said_to_be_gone_if_a_waiting_put_makes_its_revocation_fail() {
+    let (mut world, leader) = with_long_writes();
+    let user = |name: &str| {
+        Request::AuthUserAdd(pb::AuthUserAddRequest {
+            name: name.into(),
+            options: Some(authpb::UserAddOptions { no_password: true }),
+            ..Default::default()
+        })
+    };
+    let grant = Request::AuthUserGrantRole(pb::AuthUserGrantRoleRequest {
+        user: "root".into(),
+        role: "root".into(),
+    });
+    let enable = Request::AuthEnable(pb::AuthEnableRequest {});
+    for request in [user("root"), user("guest"), grant, enable] {
+        let token = world.propose(leader, request);
+        assert!(matches!(world.wait(token, 1_000), SubmitResult::Applied(_)));
+    }
+    let revision = world.member(leader).stores().auth.revision();
+    let propose_as = |world: &mut Scenario, name: &str, request| {
+        let username = name.to_owned();
+        let identity = Identity { username, revision };
+        world.submit_request(leader, |token| {
+            Submission::Propose(Proposal {
+                token,
+                request,
+                raw: None,
+                identity,
+            })
+        })
+    };
+    let delete = pb::DeleteRangeRequest {
+        key: "k".into(),
+        ..Default::default()
+    };
+    propose_as(&mut world, "root", Request::DeleteRange(delete));
+    let result = take_long_write(&mut world, leader);
+    let put = pb::PutRequest {
+        key: "attached".into(),
+        lease: LEASE.0,
+        ..Default::default()
+    };
+    propose_as(&mut world, "root", Request::Put(put));
+    let revoke = Request::LeaseRevoke(pb::LeaseRevokeRequest { id: LEASE.0 });
+    let revocation = propose_as(&mut world, "guest", revoke);
+    world.run_ms(100);
+    let renewal = renew(&mut world, leader);
+    world.call(leader, |member| member.handle_long_write(result));
+    let outcomes = [revocation, renewal].map(|token| world.wait(token, 1_000));
+    assert!(
+        matches!(
+            outcomes,
+            [
+                SubmitResult::Failed(_),
+                SubmitResult::LeaseRenewed { ttl_s: 2 }
+            ]
+        ),
+        "{outcomes:?}"
+    );
 }
 
 #[test]

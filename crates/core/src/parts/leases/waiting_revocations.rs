@@ -54,8 +54,8 @@ impl WaitingRevocations {
 
 impl Leases {
     /// Returns whether the backlog of committed but unapplied entries has a revocation of the lease that will succeed:
-    /// its proposer is permitted, and no alarm blocks it. Returns `None` if checking the permissions is too much work
-    /// for this turn. It is always false on a single member, where no other member can have acknowledged a revocation.
+    /// its proposer is permitted, and no alarm blocks it. Returns `None` if only applying the entries can tell,
+    /// or if checking the permissions is too much work for this turn. It is always false on a single member, where no other member can have acknowledged a revocation.
     pub(super) fn is_revocation_waiting(
         &mut self,
         node: &RaftNode,
@@ -89,7 +89,10 @@ impl Leases {
         for (_, identity) in waiting.proposers.range((id, first_index)..=(id, u64::MAX)) {
             let permission = stores.check_auth(&meter, identity, &request)?;
             if permission.is_ok() {
-                return Some(stores.check_alarms(&request).is_ok());
+                let is_allowed = stores.check_alarms(&request).is_ok();
+                // A put before it may attach a key that its proposer must not delete.
+                let is_certain = !is_allowed || !stores.auth.is_enabled();
+                return is_certain.then_some(is_allowed);
             }
         }
         Some(false)

@@ -42,7 +42,7 @@ pub use error::Error;
 pub use follower::{Follower, Options, Progress, SourceStatus, State};
 pub use leases::stored_leases;
 pub use messages::{
-    Action, Call, Download, End, Event, Found, Now, Probe, Purpose, Reply, WatchMessage,
+    Action, Call, DENIED, Download, End, Event, Found, Now, Probe, Purpose, Reply, WatchMessage,
 };
 pub use proof::{Origin, Verdict, judge};
 pub use record::{Compared, Promotion, Record};

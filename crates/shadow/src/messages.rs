@@ -212,3 +212,6 @@ pub struct WatchMessage {
     #[prost(bytes = "bytes", repeated, tag = "11")]
     pub events: Vec<Bytes>,
 }
+
+/// The words that the text of an [`Event::Failed`] has if the source has not let the shadow make a call.
+pub const DENIED: &str = "was denied by the source";

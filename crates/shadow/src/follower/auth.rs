@@ -7,7 +7,7 @@ use quorate_core::Request;
 use super::{Follower, Options};
 use crate::pace::{Pace, backoff};
 use crate::scheduler::CostlyRead;
-use crate::{Accounts, Action, AuthState, Call, Listing, Now, Purpose, Record};
+use crate::{Accounts, Action, AuthState, Call, DENIED, Listing, Now, Purpose, Record};
 
 /// Time between two rounds in milliseconds, and the same for a source that has never had users. etcd passes these reads through its log.
 const INTERVAL_MS: u64 = 4_000;
@@ -17,13 +17,6 @@ const CLEARANCE_PAUSE_MS: u64 = 100;
 /// First and longest pause after a snapshot, in milliseconds.
 const FIRST_RETRY_MS: u64 = 5_000;
 const RETRY_MS_MAX: u64 = 3_600_000;
-
-/// The errors of a source that has authentication on.
-const DENIALS: [&str; 3] = [
-    "etcdserver: user name is empty",
-    "etcdserver: permission denied",
-    "etcdserver: authentication failed",
-];
 
 #[derive(Debug, Default)]
 pub(super) struct Auth {
@@ -50,7 +43,7 @@ pub(super) struct Auth {
 impl Auth {
     /// Creates the state, and schedules the first round.
     pub(super) fn new(options: &Options, record: &Record, now: Now) -> Self {
-        // A snapshot that was just installed has brought the accounts, so the first round can wait.
+        // A snapshot that was just installed has brought the accounts, so the first round can wait for a write.
         let wait_ms = if record.is_fresh(now) {
             interval_ms(options, record) - INTERVAL_MS
         } else {
@@ -81,11 +74,10 @@ impl Auth {
         self.next_clearance_ms = 0;
     }
 
-    /// Records that the copy has the permissions that the source had at the start of the last round. A long round gets as long a pause.
-    fn clear(&mut self, now_ms: u64) {
-        let (begun_ms, revision) = self.begun;
-        self.cleared_revision = revision;
-        self.next_clearance_ms = now_ms + CLEARANCE_PAUSE_MS.max(now_ms - begun_ms);
+    /// Records that the copy has the permissions that the source had at the start of the last round.
+    fn clear(&mut self, now_ms: u64, pause_ms: u64) {
+        (_, self.cleared_revision) = self.begun;
+        self.next_clearance_ms = now_ms + pause_ms;
     }
 
     fn end_snapshot(&mut self, now_ms: u64) {
@@ -104,9 +96,9 @@ fn interval_ms(options: &Options, record: &Record) -> u64 {
 }
 
 impl Follower {
-    /// Records that the source has authentication on, if the error of a call says so. The next round checks that again.
+    /// Records that the source protects its keys, if it has denied a call. The next round checks that again, after a probe has passed.
     pub(super) fn note_denial(&mut self, error: &str) {
-        if DENIALS.iter().any(|denial| error.contains(denial)) {
+        if error.contains(DENIED) {
             self.record.source_needs_login = true;
             self.auth.rounds.hurry();
         }
@@ -157,7 +149,7 @@ impl Follower {
         if state != self.record.auth || auth.used.is_some() {
             return self.actions.push(Action::ListAccounts);
         }
-        auth.clear(now_ms);
+        auth.clear(now_ms, CLEARANCE_PAUSE_MS);
         if self.record.lacks_passwords {
             auth.rounds.end(now_ms, INTERVAL_MS);
         } else {
@@ -210,7 +202,10 @@ impl Follower {
         }
         let target = self.auth.target.take();
         if has_succeeded && let Some((state, is_complete)) = target {
-            self.auth.clear(self.now.ms);
+            // A listing is work for the source, so a long one gets as long a pause.
+            let (begun_ms, _) = self.auth.begun;
+            let pause_ms = CLEARANCE_PAUSE_MS.max(self.now.ms - begun_ms);
+            self.auth.clear(self.now.ms, pause_ms);
             self.record.auth = state;
             self.record.lacks_passwords = !is_complete;
         }

@@ -1,5 +1,6 @@
 //! A shadow of a source with TLS and users.
 
+use quorate_integration_tests::http1::Request;
 use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::requests::range_request;
 use quorate_integration_tests::{
@@ -12,7 +13,7 @@ use tonic_prost::ProstCodec;
 
 use super::{run, shadow_of};
 use crate::assertions::{assert_has, assert_lacks};
-use crate::launch::{new_member, quorate};
+use crate::launch::{new_member, quorate, start_member};
 
 /// A source that demands client certificates.
 struct TlsSource {
@@ -307,4 +308,26 @@ pub(super) fn token_of_the_source_is_rejected_at_once_after_a_promotion(binary: 
             .unwrap_err()
     });
     assert_has(refusal.message(), &["invalid auth token"]);
+}
+
+#[test]
+fn shadow_and_its_own_shadow_close_when_the_source_enables_v2_authentication() {
+    const READ: &str = "get --prefix /v2store/ --consistency=s";
+    let (source, _source) = start_member(&["--enable-v2", "--bcrypt-cost=4"]);
+    let put = |path: &str, body: &str| {
+        let request = Request::new(format!("PUT /v2/{path}")).body(body.to_owned());
+        assert!(request.send(&source.endpoint()).unwrap().status < 300);
+    };
+    put("keys/a?value=secret", "");
+    put("auth/users/root", r#"{"user":"root","password":"r"}"#);
+    let first = shadow_of(&source.endpoint());
+    let _first = first.start().unwrap();
+    let second = shadow_of(&first.endpoint());
+    let _second = second.start().unwrap();
+    assert_has(&run(&second, READ), &["secret"]);
+    put("auth/enable", "");
+    for shadow in [&first, &second] {
+        wait_for("serves no data", || ctl(&shadow.endpoint(), READ));
+    }
+    assert_has(&ctl(&first.endpoint(), READ), &["serves no data"]);
 }

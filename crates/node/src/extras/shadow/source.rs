@@ -10,7 +10,7 @@ use quorate_client::{CallError, Client, Credentials, RetryPolicy, Security, Sett
 use quorate_insight::Metrics;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
-use quorate_shadow::{AuthState, Call, Event, Found, Probe, Reply, WatchMessage};
+use quorate_shadow::{AuthState, Call, DENIED, Event, Found, Probe, Reply, WatchMessage};
 use tokio::sync::{OnceCell, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -183,7 +183,7 @@ impl Source {
                 revision,
                 compacted,
             } => Reply::Probe(Box::new(Probe {
-                header: self.header().await?,
+                header: self.header_of_readable().await?,
                 status: self.status().await?,
                 found: self.read(key, revision).await?,
                 has_compacted_revision: match compacted {
@@ -265,6 +265,26 @@ impl Source {
         let read: pb::RangeResponse = self.unary("KV/Range", request, TIMEOUT).await?;
         read.header
             .ok_or_else(|| "the source has responded without a header".to_owned())
+    }
+
+    /// Works like [`Self::header`], but fails unless all keys may be read. The source checks that before it refuses a future revision.
+    async fn header_of_readable(&self) -> Result<pb::ResponseHeader, String> {
+        let header = self.header().await?;
+        let all = pb::RangeRequest {
+            key: FIRST_KEY,
+            range_end: FIRST_KEY,
+            revision: i64::MAX,
+            ..Default::default()
+        };
+        let deadline = Some(Instant::now() + LONG_TIMEOUT);
+        let client = self.client().await?;
+        match client
+            .call::<_, pb::RangeResponse>("KV/Range", &all, deadline, ONCE)
+            .await
+        {
+            Err(error) if !error.is(FUTURE) => Err(describe("KV/Range", &error)),
+            _ => Ok(header),
+        }
     }
 
     pub(super) async fn status(&self) -> Result<pb::StatusResponse, String> {
@@ -379,12 +399,17 @@ pub(super) fn describe(step: &str, error: &CallError) -> String {
         "etcdserver: permission denied",
         "etcdserver: user name is empty",
     ];
+    const PERMISSION_DENIED: i32 = 7;
+    let is_denied = |code: i32, message: &str| {
+        code == PERMISSION_DENIED || message.starts_with("etcdserver: authentication failed")
+    };
     match error {
         CallError::NotConnected(cause) => format!("the source is unreachable: {cause}"),
         error if NEEDS_ROOT.iter().any(|text| error.is(text)) => {
-            format!(
-                "{step} failed at the source: {error}; set --shadow-user to a user with the root role"
-            )
+            format!("{step} {DENIED}: {error}; set --shadow-user to a user with the root role")
+        }
+        CallError::Status(status) if is_denied(status.code().into(), status.message()) => {
+            format!("{step} {DENIED}: {error}")
         }
         error => format!("{step} failed at the source: {error}"),
     }

@@ -104,8 +104,17 @@ impl Tree<'_> {
     /// # Errors
     /// The store fails.
     pub fn is_auth_enabled(&self) -> Result<bool, Error> {
+        Ok(self.auth_enabled_since()?.is_some())
+    }
+
+    /// Returns the revision that has turned it on, if it is on.
+    ///
+    /// # Errors
+    /// The store fails.
+    pub fn auth_enabled_since(&self) -> Result<Option<i64>, Error> {
         let switch = self.record(&self.layout.auth_enabled)?;
-        Ok(switch.is_some_and(|switch| switch.value != "false"))
+        let enabled = switch.filter(|switch| switch.value != "false");
+        Ok(enabled.map(|switch| switch.mod_revision))
     }
 
     /// Returns a user with the hash of its password; `None` if its record is missing or invalid.

@@ -165,9 +165,8 @@ fn replicate(
     let context = context.clone();
     let call = call.clone();
     UnaryResponse::later(async move {
-        if names_v2 {
-            super::v2_root::check_write(&context, &call, &request.operation()).await?;
-        }
+        let is_v2_guest =
+            names_v2 && !super::v2_root::check_write(&context, &call, &request.operation()).await?;
         let identity = context.identity(&call).await?;
         let memory = size.reserve(&context, &call, &identity).await?;
         let _ticket = limits::admit(&context, &request, &identity).await?;
@@ -176,6 +175,9 @@ fn replicate(
             .raft_client
             .propose_by(author, call.origin(), request, identity)
             .await?;
+        if is_v2_guest {
+            super::v2_root::check_result(&context, &applied)?;
+        }
         Ok(memory.attach_to(encode(&context, applied)))
     })
 }

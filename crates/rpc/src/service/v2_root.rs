@@ -5,6 +5,7 @@
 //!
 //! A write is applied with the state of its entry, so the member catches up before it decides.
 use quorate_auth::{Operation, RootKey};
+use quorate_core::ApplyResult;
 use quorate_frontend::{Call, Code, Method, Status};
 use quorate_proto::etcdserverpb::AuthenticateRequest;
 
@@ -12,6 +13,7 @@ use super::context::Context;
 
 const REFUSAL: &str = "only v2 authentication is enabled; log in with the password of its user root (--user root) to change v3 \
     users and roles, or to enable v3 authentication";
+const OVERTAKEN: &str = "the write was applied, but its result is withheld, because v2 authentication was enabled meanwhile";
 
 /// Returns a token if only v2 authentication is on, and a login has the password of its user `root`.
 pub(super) async fn log_in(
@@ -33,17 +35,31 @@ pub(super) async fn log_in(
     context.pool(call).hash_password(derive).await
 }
 
-/// Fails unless a call may write the v2 keys that its operation names.
+/// Fails unless a call may write the v2 keys that its operation names. Returns true if it is of the v2 user `root`.
 pub(super) async fn check_write(
     context: &Context,
     call: &Call,
     operation: &Operation<'_>,
-) -> Result<(), Status> {
+) -> Result<bool, Status> {
     context.own_read_index().await?;
     if has_token(context, call) {
-        return Ok(());
+        return Ok(true);
     }
-    context.withheld.check(operation)
+    context.withheld.check(operation).map(|()| false)
+}
+
+/// Fails if v2 authentication was turned on while a write of another client was under way. Its result may have protected values.
+pub(super) fn check_result(context: &Context, applied: &ApplyResult) -> Result<(), Status> {
+    let revision = match applied {
+        ApplyResult::Put(result) => result.revision,
+        ApplyResult::DeleteRange(result) => result.revision,
+        ApplyResult::Txn(result) => result.revision,
+        _ => return Ok(()),
+    };
+    match context.withheld.protected_v2_before(revision) {
+        true => Err(Status::new(Code::Unknown, OVERTAKEN)),
+        false => Ok(()),
+    }
 }
 
 /// Fails unless a call may use its method of the service `Auth`.

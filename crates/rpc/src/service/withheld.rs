@@ -148,6 +148,12 @@ impl Withheld {
         !self.auth.is_enabled() && self.read_v2(|tree| tree.is_auth_enabled()).unwrap_or(true)
     }
 
+    /// Returns true if only v2 authentication is on, and was turned on before a revision.
+    pub(super) fn protected_v2_before(&self, revision: i64) -> bool {
+        let since = self.read_v2(|tree| tree.auth_enabled_since());
+        self.protects_v2() && since.ok().flatten().is_none_or(|since| since < revision)
+    }
+
     /// Returns the key of the v2 user `root`, if that exists.
     pub(super) fn v2_root_key(&self) -> Option<RootKey> {
         let root = self.read_v2(|tree| tree.user("root")).ok()??;

@@ -48,10 +48,20 @@ impl Import {
             all_levels.clone(),
         ];
         // Builds a first transaction: if `condition` holds, it deletes all nodes, users and roles, and marks this import as running.
+        // It also writes the protection, so that neither this import nor the history of an earlier one is ever without it.
         let start_if = |condition| {
-            let mut success = Vec::new();
-            for (key, range_end) in &data_ranges {
-                success.push(txn::delete_range(key.clone(), range_end.clone()));
+            let mut success = protection(layout, dump);
+            let mut spared = Vec::from_iter(success.iter().filter_map(put_key));
+            spared.sort();
+            for (mut key, range_end) in data_ranges.clone() {
+                // A transaction must not delete a key that it puts.
+                for spared in &spared {
+                    if (&key..&range_end).contains(&spared) {
+                        success.push(txn::delete_range(key, spared.clone()));
+                        key = [&spared[..], b"\0"].concat().into();
+                    }
+                }
+                success.push(txn::delete_range(key, range_end));
             }
             success.push(set_state(&running));
             TxnRequest {
@@ -93,21 +103,33 @@ impl Import {
     }
 }
 
-/// Returns the puts of a dump, split into batches that each fit a transaction. Those of one node are in the same batch,
+/// Returns the puts of the user `root`, and of the switch that keeps all other v3 clients from the tree.
+fn protection(layout: &Layout, dump: &Dump) -> Vec<RequestOp> {
+    let root = dump.users.iter().filter(|user| user.name == ROOT);
+    let mut puts = Vec::from_iter(root.flat_map(|user| put_user(layout, user)));
+    if dump.is_auth_enabled {
+        puts.push(txn::put(layout.auth_enabled.clone(), "true"));
+    }
+    puts
+}
+
+fn put_key(op: &RequestOp) -> Option<Bytes> {
+    match &op.request {
+        Some(Request::RequestPut(put)) => Some(put.key.clone()),
+        _ => None,
+    }
+}
+
+/// Returns the other puts of a dump, split into batches that each fit a transaction. Those of one node are in the same batch,
 /// since its keys must have the same revision.
 fn batches(layout: &Layout, dump: &Dump) -> Vec<Vec<RequestOp>> {
     let nodes = dump.nodes.values().map(|node| put_node(layout, node));
-    let (root, others): (Vec<_>, Vec<_>) = dump.users.iter().partition(|user| user.name == ROOT);
-    let users = others.into_iter().map(|user| put_user(layout, user));
+    let others = dump.users.iter().filter(|user| user.name != ROOT);
+    let users = others.map(|user| put_user(layout, user));
     let roles = dump.roles.iter().map(|role| vec![put_role(layout, role)]);
-    // The switch comes first, so that it keeps all that follows from v3 clients. Only the user `root` can write after it.
-    let mut first = Vec::from_iter(root.into_iter().flat_map(|user| put_user(layout, user)));
-    if dump.is_auth_enabled {
-        first.push(txn::put(layout.auth_enabled.clone(), "true"));
-    }
     let mut batches: Vec<Vec<RequestOp>> = Vec::new();
     let mut batch_bytes = 0;
-    for ops in [first].into_iter().chain(nodes).chain(users).chain(roles) {
+    for ops in nodes.chain(users).chain(roles) {
         let bytes: usize = ops.iter().map(put_bytes).sum();
         match batches.last_mut() {
             Some(batch)

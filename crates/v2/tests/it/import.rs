@@ -1,6 +1,6 @@
 //! Imports and exports.
 use quorate_proto::etcdserverpb::RangeRequest;
-use quorate_v2::{Dump, ErrorCode, Import};
+use quorate_v2::{Dump, ErrorCode, Import, Tree};
 
 use crate::harness::{Member, body};
 
@@ -80,6 +80,22 @@ fn interrupted_import_serves_nothing_and_can_be_repeated() {
     assert!(!member.apply(&first.steps[1]).succeeded);
     assert!(second.steps.iter().all(|txn| member.apply(txn).succeeded));
     assert_eq!(export(&member), DUMP);
+}
+
+#[test]
+fn restart_of_a_protected_import_keeps_the_protection() {
+    let mut member = Member::new();
+    let json = r#"{"index":1,"nodes":[],"authEnabled":true,"users":[{"user":"root","password":"h"},{"user":"z"}]}"#;
+    let dump = Dump::from_json(json.as_bytes()).unwrap();
+    let [first, second] = [1, 2].map(|token| Import::new(&member.layout, &dump, token).unwrap());
+    assert!(member.apply(&first.begin).succeeded && member.apply(&first.steps[0]).succeeded);
+    assert!(member.apply(&second.restart).succeeded);
+    let read = |tree: &Tree<'_>| {
+        let [root, other] = [tree.user("root")?, tree.user("z")?];
+        Ok((tree.is_auth_enabled()?, root.is_some(), other.is_some()))
+    };
+    let found = Tree::read_accounts(&member.layout, &member.reader, read);
+    assert_eq!(found.unwrap(), (true, true, false));
 }
 
 #[test]

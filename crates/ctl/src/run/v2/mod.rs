@@ -13,7 +13,9 @@ use quorate_client::{Client, Credentials, RetryPolicy};
 use quorate_core::quorate_auth::RootKey;
 use quorate_disk::RealDisk;
 use quorate_etcd_data::{Directories, read_v2_store};
-use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse, TxnRequest, TxnResponse};
+use quorate_proto::etcdserverpb::{
+    AuthStatusRequest, AuthStatusResponse, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
+};
 use quorate_v2::{Dump, Import, Layout};
 
 use super::Invocation;
@@ -21,9 +23,6 @@ use super::invocation::{Connected, to_failure as to_call_failure};
 use crate::failure::{Failure, Outcome};
 use crate::input::read_text;
 use crate::terminal::print;
-
-/// A part of the error for a request that only the v2 user `root` may make.
-const PROTECTED: &str = "which v2 authentication protects";
 
 /// Number of keys that an export reads at once.
 const PAGE_KEYS: i64 = 500;
@@ -56,18 +55,26 @@ pub(super) async fn import(invocation: Invocation) -> Outcome {
     let layout = Layout::new(&invocation.flags.string("prefix"));
     let import = Import::new(&layout, &dump, now_ns().unsigned_abs()).map_err(to_failure)?;
     let root_token = root_token(&dump)?;
-    let ctx = invocation.connect().await?;
-    let mut target = Target { ctx, root_token };
+    let mut ctx = invocation.connect().await?;
+    // With v3 authentication, the token would be invalid. A user's own login may be needed to replace another `root`.
+    let mut root_token = match is_v3_auth_disabled(&ctx).await {
+        true => root_token,
+        false => None,
+    };
+    if ctx.settings.credentials.is_none() {
+        use_token(&mut ctx, root_token.take()).await?;
+    }
     // The transaction `begin` succeeds only on an empty v2 store. If it fails, `restart` takes over from an unfinished
     // import.
-    if !target.commit(&import.begin).await? && !target.commit(&import.restart).await? {
+    if !commit(&ctx, &import.begin).await? && !commit(&ctx, &import.restart).await? {
         return Err(Failure::error(
             "the cluster already has v2 keys, users or roles; an import requires an empty v2 store",
         ));
     }
+    use_token(&mut ctx, root_token).await?;
     // Each step is a transaction that succeeds only while no other import has taken over.
     for step in import.steps {
-        let is_current = target.commit(&step).await.map_err(|failure| {
+        let is_current = commit(&ctx, &step).await.map_err(|failure| {
             let cause = failure.message.unwrap_or_default();
             Failure::error(format!(
                 "{cause}; the v2 API serves no keys until you rerun the import"
@@ -103,35 +110,35 @@ fn root_token(dump: &Dump) -> Outcome<Option<String>> {
     Ok(Some(key.v2_token()))
 }
 
-/// The cluster of an import.
-struct Target {
-    ctx: Connected,
-    /// Replaces the user's credentials once v2 authentication protects the keys. With v3 authentication, it would be invalid.
-    root_token: Option<String>,
+/// Returns true if the cluster says that v3 authentication is off. Before 3.7, only root may ask while it is on.
+async fn is_v3_auth_disabled(ctx: &Connected) -> bool {
+    let request = AuthStatusRequest {};
+    let call = ctx.call(
+        "Auth/AuthStatus",
+        request,
+        ctx.deadline(),
+        RetryPolicy::Repeatable,
+    );
+    matches!(call.await, Ok(AuthStatusResponse { enabled: false, .. }))
 }
 
-impl Target {
-    /// Sends a transaction. Returns true if its comparisons succeeded.
-    async fn commit(&mut self, txn: &TxnRequest) -> Outcome<bool> {
-        loop {
-            let ctx = &mut self.ctx;
-            let call = ctx
-                .client
-                .call("KV/Txn", txn, ctx.deadline(), RetryPolicy::NonRepeatable);
-            let error = match call.await {
-                Ok(TxnResponse { succeeded, .. }) => return Ok(succeeded),
-                Err(error) => error,
-            };
-            let is_protected = error.to_string().contains(PROTECTED);
-            let Some(token) = self.root_token.take_if(|_| is_protected) else {
-                return Err(to_call_failure(error));
-            };
-            ctx.settings.credentials = Some(Credentials::Token(token));
-            ctx.client = Client::new(ctx.settings.clone())
-                .await
-                .map_err(to_call_failure)?;
-        }
+/// Replaces the credentials by a token, if there is one.
+async fn use_token(ctx: &mut Connected, token: Option<String>) -> Outcome {
+    if let Some(token) = token {
+        ctx.settings.credentials = Some(Credentials::Token(token));
+        let client = Client::new(ctx.settings.clone()).await;
+        ctx.client = client.map_err(to_call_failure)?;
     }
+    Ok(())
+}
+
+/// Sends a transaction. Returns true if its comparisons succeeded.
+async fn commit(ctx: &Connected, txn: &TxnRequest) -> Outcome<bool> {
+    let call = ctx
+        .client
+        .call("KV/Txn", txn, ctx.deadline(), RetryPolicy::NonRepeatable);
+    let response: TxnResponse = call.await.map_err(to_call_failure)?;
+    Ok(response.succeeded)
 }
 
 /// Runs `v2 export`: prints the cluster's v2 nodes, users and roles at one revision as JSON.

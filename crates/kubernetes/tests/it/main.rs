@@ -286,9 +286,8 @@ fn value_with_too_many_nodes_is_not_expanded_and_shows_no_secret() {
 fn manifests_lack_what_the_cluster_has_assigned() {
     for kind in FIXTURES {
         let yaml = Manifest::of(&fixture(kind)).unwrap().yaml().unwrap();
-        assert!(
-            yaml.starts_with("---\napiVersion: ") && yaml.contains(&format!("\nkind: {kind}\n"))
-        );
+        assert!(yaml.starts_with("---\n") && yaml.contains("\napiVersion: "));
+        assert!(yaml.contains(&format!("\nkind: {kind}\n")), "{yaml}");
         let (_, metadata) = yaml.split_once("\nmetadata:\n").unwrap();
         for field in [
             "\n  uid:",

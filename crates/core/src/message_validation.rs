@@ -55,7 +55,7 @@ impl fmt::Display for RejectReason {
             Self::BadTerm => "with an invalid term",
             Self::BadSnapshot => "with an invalid snapshot",
             Self::Ahead => "about entries that this member never had",
-            Self::Conflict => "in conflict with committed entries",
+            Self::Conflict => "in conflict with this member's entries",
             Self::Busy => "while committed entries wait for the disk",
             Self::UnknownSender => "sent by an unknown member",
             Self::OtherHistory => "sent by a member that holds another history",

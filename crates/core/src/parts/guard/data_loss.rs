@@ -475,7 +475,7 @@ impl DataGuard {
                 "entries that this member acknowledged are missing from its WAL, which ends at {last}"
             ),
             RejectReason::Conflict => {
-                "the leader's Raft log contradicts this member's committed entries (if most other members lost their data, keep this member's data)".to_owned()
+                "the leader's Raft log contradicts this member's entries (if most other members lost their data, keep this member's data)".to_owned()
             }
             _ => return,
         };

@@ -13,6 +13,8 @@ const WINDOW_MS_MIN: u64 = 10;
 const MARKS_MAX: usize = 16_384;
 /// Ratio of the age of a mark to the length of its window, after thinning.
 const AGE_PER_WINDOW: u64 = 256;
+/// Length of the longest windows whose times still show a pause of a few seconds, in milliseconds.
+const FINE_WINDOW_MS_MAX: u64 = 4_096;
 
 /// Statement that the entries up to an index, and no later ones, were applied at a time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,6 +44,7 @@ pub struct AppliedTimes {
     /// Time up to which the member has all that the cluster has committed.
     complete_until_ms: u64,
     now_ms: u64,
+    coarse_until: i64,
 }
 
 impl DatedMark {
@@ -101,6 +104,11 @@ impl AppliedTimes {
         self.now_ms
     }
 
+    /// Returns the last revision whose time may be several seconds too late, because its marks were thinned; 0 if there is none.
+    pub fn coarse_until(&self) -> i64 {
+        self.coarse_until
+    }
+
     /// Returns the newest mark at or before a time. No entry up to it was applied later.
     pub fn at(&self, time_ms: u64) -> Option<TimeMark> {
         let after = self.marks.partition_point(|d| d.mark.time_ms <= time_ms);
@@ -139,13 +147,19 @@ impl AppliedTimes {
     /// Merges the marks of each time window into the last one; windows grow with age. Then drops the oldest marks until at
     /// most three quarters of [`MARKS_MAX`] remain.
     fn thin(&mut self, now_ms: u64) {
+        let window_of = |dated: &DatedMark| {
+            let age_ms = now_ms - dated.mark.time_ms;
+            (age_ms / AGE_PER_WINDOW).next_power_of_two()
+        };
         for mut dated in std::mem::take(&mut self.marks) {
             let is_in_window = |last: &mut DatedMark| {
-                let age_ms = now_ms - last.mark.time_ms;
-                let window_ms = (age_ms / AGE_PER_WINDOW).next_power_of_two();
+                let window_ms = window_of(last);
                 last.mark.time_ms / window_ms == dated.mark.time_ms / window_ms
             };
             if let Some(last) = self.marks.pop_back_if(is_in_window) {
+                if window_of(&last) > FINE_WINDOW_MS_MAX {
+                    self.coarse_until = self.coarse_until.max(last.mark.revision);
+                }
                 dated.absorb(&last);
             }
             self.marks.push_back(dated);
@@ -198,5 +212,23 @@ mod tests {
             let found = index_at(&times, (last - age) * 20).unwrap();
             assert!((last - age - age / 100..=last - age).contains(&found));
         }
+    }
+
+    #[test]
+    fn revisions_after_the_coarse_ones_have_times_within_a_fine_window() {
+        let mut times = AppliedTimes::default();
+        let last = 100_000;
+        for index in 1..=last {
+            record(&mut times, index, index * 100);
+            assert!(index > MARKS_MAX as u64 || times.coarse_until() == 0);
+        }
+        let error_ms = |revision: i64| {
+            times.of_revision(revision).unwrap().mark.time_ms - revision.cast_unsigned() * 100
+        };
+        let coarse_until = times.coarse_until();
+        assert!((1..=coarse_until).map(error_ms).max().unwrap() > 4 * FINE_WINDOW_MS_MAX);
+        let fine = coarse_until + 1..=last.cast_signed();
+        assert!(fine.clone().count() > 10_000);
+        assert!(fine.map(error_ms).max().unwrap() < FINE_WINDOW_MS_MAX);
     }
 }

@@ -24,7 +24,7 @@ pub enum User {
 pub struct RevisionUsers {
     /// First and last revision of each run, and the hash of its user. **Invariant:** the revisions ascend.
     runs: VecDeque<(i64, i64, u64)>,
-    /// Last revision of the runs that were dropped.
+    /// Last revision whose user is forgotten.
     forgotten_until: i64,
     /// Last revision that was recorded.
     #[serde(skip)]
@@ -51,6 +51,11 @@ impl RevisionUsers {
                 self.forgotten_until = last;
             }
         }
+    }
+
+    /// Forgets the users up to a revision, so that none of these revisions is joined with another one by its user.
+    pub fn forget_until(&mut self, revision: i64) {
+        self.forgotten_until = self.forgotten_until.max(revision);
     }
 
     /// Returns the user of a revision.
@@ -86,6 +91,9 @@ mod tests {
             users.extend(&[(2 * revision, "bob".to_owned())]);
         }
         assert_ne!(users.of(2), users.of(3));
+        assert_eq!(users.of(199_998), bob);
+        users.forget_until(199_996);
+        assert_eq!(users.of(199_996), User::Forgotten(199_996));
         assert_eq!(users.of(199_998), bob);
     }
 }

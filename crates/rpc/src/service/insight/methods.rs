@@ -234,6 +234,10 @@ async fn history(
         if request.wants_times {
             history.times = times;
             history.users = insight.users.lock().clone();
+            // Coarse times may hide the pause between two acts.
+            history
+                .users
+                .forget_until(view.applied_times().coarse_until());
         }
         if let Some((time_ms, client_ms)) = request.moment_ms {
             let times = view.applied_times();

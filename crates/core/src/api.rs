@@ -84,6 +84,8 @@ pub struct Proposal {
     pub raw: Option<Bytes>,
     /// Identity of the caller, as established from its auth token.
     pub identity: Identity,
+    /// Bytes that the server has added to the caller's request. They do not count against the limit of its size.
+    pub added_bytes: usize,
 }
 
 /// A request of the API server to the member.

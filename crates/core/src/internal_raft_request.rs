@@ -217,7 +217,8 @@ macro_rules! requests {
                 }
             }
 
-            fn encoded_len(&self) -> usize {
+            /// Returns the size of the request's own message.
+            pub fn encoded_len(&self) -> usize {
                 match self {
                     $(Self::$variant(m) => m.encoded_len(),)*
                 }

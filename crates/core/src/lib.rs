@@ -123,7 +123,7 @@
 //! // A request arrives between two ticks.
 //! member.handle_time(now_ms + 30);
 //! let put = PutRequest { key: "greeting".into(), value: "hello".into(), ..Default::default() };
-//! let proposal = Proposal { token: Token(5), request: Request::Put(put), raw: None, identity: auth::Identity::NONE };
+//! let proposal = Proposal { token: Token(5), request: Request::Put(put), raw: None, identity: auth::Identity::NONE, added_bytes: 0 };
 //! member.handle_submissions(vec![Submission::Propose(proposal)]);
 //! drive(&mut member, &mut wal, &mut served)?;
 //! assert!(matches!(&served.replies[..], [(Token(5), SubmitResult::Applied(ApplyResult::Put(put)))] if put.revision == 2));

@@ -258,6 +258,18 @@ impl RaftClient {
         request: Request,
         identity: Identity,
     ) -> ProposalFuture {
+        self.propose_enlarged(author, origin, request, identity, 0)
+    }
+
+    /// Proposes a request, as [`Self::propose_by`] does, of which `added_bytes` are not the caller's.
+    pub(crate) fn propose_enlarged(
+        self: &Rc<Self>,
+        author: Option<Author>,
+        origin: CallOrigin,
+        request: Request,
+        identity: Identity,
+        added_bytes: usize,
+    ) -> ProposalFuture {
         let op = request.op();
         let started = Instant::now();
         let mut token = self.waiters.borrow_mut().acquire(self.thread);
@@ -267,6 +279,7 @@ impl RaftClient {
                 request,
                 raw: None,
                 identity,
+                added_bytes,
             };
             match self.admit(started, origin, proposal, author) {
                 Ok(()) => self.wake_task(),

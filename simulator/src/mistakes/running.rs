@@ -222,6 +222,7 @@ impl Run {
                 request,
                 raw,
                 identity,
+                added_bytes: 0,
             })
         })?;
         let is_done = matches!(result, Some(SubmitResult::Applied(ApplyResult::Put(_))));

@@ -115,6 +115,7 @@ impl World {
                 request,
                 raw: None,
                 identity,
+                added_bytes: 0,
             })
         })
     }

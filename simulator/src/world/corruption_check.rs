@@ -209,6 +209,7 @@ impl World {
                 request,
                 raw: None,
                 identity,
+                added_bytes: 0,
             })
         })
     }

@@ -217,6 +217,7 @@ impl World {
                 request,
                 raw: None,
                 identity,
+                added_bytes: 0,
             })
         })
     }

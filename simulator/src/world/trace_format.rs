@@ -332,6 +332,7 @@ mod tests {
             raw: Some(tagged(&revoke, 22)),
             request: Request::LeaseRevoke(revoke),
             identity: Identity::NONE,
+            added_bytes: 0,
         });
         let text = "replicate LeaseRevoke(LeaseRevokeRequest { id: 5 }), mark 22";
         assert_eq!(format_submission(&proposal), text);

@@ -139,6 +139,7 @@ impl Proposals {
             mut request,
             mut raw,
             identity,
+            added_bytes,
         } = proposal;
         // The client that made the request. It is kept below, and reported with the revision that the request creates.
         let author = self.take_announced(token, &request);
@@ -168,8 +169,9 @@ impl Proposals {
             raw = None;
         }
         let data = internal_raft_request::encode(id, &identity, &request, raw.as_ref());
+        let request_bytes = data.len().saturating_sub(added_bytes);
         // A shadow copies the writes of another cluster, so it must accept entries of any size.
-        if data.len() > cx.settings.max_request_bytes && !cx.status.is_shadow() {
+        if request_bytes > cx.settings.max_request_bytes && !cx.status.is_shadow() {
             cx.reply(token, SubmitResult::Failed(Error::RequestTooLarge));
             return None;
         }

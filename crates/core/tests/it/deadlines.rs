@@ -105,6 +105,7 @@ fn downgrade_confirmation_and_proposal_share_one_timeout() {
         }),
         raw: None,
         identity: quorate_auth::Identity::default(),
+        added_bytes: 0,
     };
     let propose = Submission::Propose(proposal);
     leading.member.handle_submissions(vec![propose]);

@@ -105,6 +105,7 @@ fn version_change_in_batch_with_member_change_forces_snapshot() {
         }),
         raw: None,
         identity: Identity::NONE,
+        added_bytes: 0,
     });
     let add = Submission::ChangeMembers {
         token: Token(1_002),

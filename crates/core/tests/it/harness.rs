@@ -388,6 +388,7 @@ impl Harness {
             request,
             raw,
             identity,
+            added_bytes: 0,
         };
         self.member
             .handle_submissions(vec![Submission::Propose(proposal)]);

@@ -38,6 +38,7 @@ fn write(leading: &mut LeaderHarness, count: usize) {
             request: put(&i.to_string(), &"v".repeat(VALUE_BYTES), 0),
             raw: None,
             identity: quorate_auth::Identity::default(),
+            added_bytes: 0,
         };
         let proposal = Submission::Propose(proposal);
         leading.member.handle_submissions(vec![proposal]);

@@ -291,6 +291,7 @@ fn client_proposals_during_leader_transfer_go_to_next_leader() {
         request: put("a", "sought", 0),
         raw: None,
         identity: quorate_auth::Identity::default(),
+        added_bytes: 0,
     };
     leading
         .member
@@ -341,6 +342,7 @@ fn probe_is_repeated_without_entries_until_they_prove_lost() {
         request: put("a", "b", 0),
         raw: None,
         identity: quorate_auth::Identity::default(),
+        added_bytes: 0,
     };
     leading
         .member

@@ -77,6 +77,7 @@ fn submit_as(harness: &mut Harness, identity: &Identity, request: Request) -> To
             request,
             raw: None,
             identity,
+            added_bytes: 0,
         })
     })
 }

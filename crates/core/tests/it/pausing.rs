@@ -26,6 +26,7 @@ fn proposal(request: Request) -> Submission {
         request,
         raw: None,
         identity: quorate_auth::Identity::default(),
+        added_bytes: 0,
     })
 }
 

@@ -23,6 +23,7 @@ fn proposal_with(token: Token, request: Request) -> Submission {
         request,
         raw: None,
         identity: quorate_auth::Identity::NONE,
+        added_bytes: 0,
     })
 }
 

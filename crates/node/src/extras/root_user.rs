@@ -116,6 +116,7 @@ impl RootUser {
                     request,
                     raw: None,
                     identity: Identity::default(),
+                    added_bytes: 0,
                 })
             };
             client.request(propose).await;

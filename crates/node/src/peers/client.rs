@@ -99,6 +99,7 @@ impl ClusterClient {
                 request,
                 raw: None,
                 identity,
+                added_bytes: 0,
             })
         };
         match self.local_client.request(propose).await {

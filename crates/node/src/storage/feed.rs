@@ -285,6 +285,7 @@ mod tests {
             }),
             raw: None,
             identity: quorate_auth::Identity::NONE,
+            added_bytes: 0,
         };
         let mut puts = (1..=count).map(put).map(Submission::Propose).collect();
         node.handles().intake.submit(&mut puts);

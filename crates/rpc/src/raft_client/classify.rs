@@ -131,6 +131,7 @@ pub(super) mod tests {
             request,
             raw: None,
             identity: Identity::NONE,
+            added_bytes: 0,
         }
     }
 

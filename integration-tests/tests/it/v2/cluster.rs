@@ -176,3 +176,23 @@ fn v3_write_that_v2_authentication_overtakes_changes_nothing() {
     let node = read.send(&at_leader).unwrap().json();
     assert_eq!(node["node"]["value"], "secret");
 }
+
+#[test]
+fn v3_write_of_v2_keys_may_be_as_large_as_any_other() {
+    let _machine_share = crate::machine::share_machine();
+    let cluster = start_cluster(&["--enable-v2", "--max-request-bytes=1000"]);
+    let endpoint = cluster.member(cluster.wait_leader().unwrap()).endpoint();
+    // Each length is that of the value in units of three bytes.
+    let accepted_lengths = |key: &str| {
+        let is_accepted = |length: &usize| {
+            let body = format!(r#"{{"key":"{key}","value":"{}"}}"#, "eHh4".repeat(*length));
+            let put = Request::new("POST /v3/kv/put").body(&body);
+            put.send(&endpoint).unwrap().status == 200
+        };
+        Vec::from_iter((315..335).filter(is_accepted))
+    };
+    // The keys are `/v3store/002/k//1/a` and `/v2store/002/k//1/a`.
+    let others = accepted_lengths("L3Yzc3RvcmUvMDAyL2svLzEvYQ==");
+    assert!((1..20).contains(&others.len()), "{others:?}");
+    assert_eq!(accepted_lengths("L3Yyc3RvcmUvMDAyL2svLzEvYQ=="), others);
+}

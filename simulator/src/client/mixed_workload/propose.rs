@@ -52,6 +52,7 @@ impl MixedWorkload {
                 request,
                 raw,
                 identity,
+                added_bytes: 0,
             })
         });
         self.add_pending(world, machine, token, PendingOp::Proposal { tag, then });

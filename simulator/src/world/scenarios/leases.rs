@@ -204,6 +204,7 @@ fn lease_is_not_said_to_be_gone_if_a_waiting_put_makes_its_revocation_fail() {
                 request,
                 raw: None,
                 identity,
+                added_bytes: 0,
             })
         })
     };

@@ -327,5 +327,6 @@ fn proposal(token: Token, request: Request) -> Submission {
         request,
         raw: None,
         identity: quorate_auth::Identity::NONE,
+        added_bytes: 0,
     })
 }

@@ -45,6 +45,7 @@ impl OwnMember {
                         request,
                         raw: None,
                         identity,
+                        added_bytes: 0,
                     })
                 }
             };

@@ -9,7 +9,7 @@ use quorate_mvcc::{DeleteResult, OpResult, PutResult, TxnResult};
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::etcdserverpb::{RequestOp, TxnRequest};
 
-use super::{panic_on_unexpected_result, propose};
+use super::{author_of, panic_on_unexpected_result};
 use crate::service::context::Context;
 use crate::service::v2_root;
 use crate::service::withheld::v2_denial;
@@ -40,8 +40,13 @@ pub(super) async fn propose_guarded(
     identity: Identity,
 ) -> Result<ApplyResult, Status> {
     let is_txn = matches!(request, Request::Txn(_));
+    let request_bytes = request.encoded_len();
     let guarded = Request::Txn(with_guard(request, context.withheld.v2_guard()));
-    match propose(context, call, guarded, identity).await {
+    let added_bytes = guarded.encoded_len() - request_bytes;
+    let author = author_of(context, call, &identity.username);
+    let raft = &context.raft_client;
+    let proposal = raft.propose_enlarged(author, call.origin(), guarded, identity, added_bytes);
+    match proposal.await {
         Ok(ApplyResult::Txn(result)) => Ok(without_guard(result, is_txn)),
         Ok(other) => panic_on_unexpected_result(&other),
         // The guard fails with this error, but so may a read in the caller's transaction.

@@ -17,6 +17,8 @@ pub struct Difference {
     pub(crate) is_rewound: bool,
     /// True if the key was created after the target.
     pub(crate) is_young: bool,
+    /// True if the mistake has begun the deletion of an object, and that is still running.
+    pub(crate) is_ending: bool,
 }
 
 /// The history of a key since the mistake.
@@ -56,7 +58,9 @@ impl Difference {
             true => Later::Untouched,
             false => Later::Changed,
         };
-        Self::new(key, old, now, later)
+        let mut difference = Self::new(key, old, now, later)?;
+        difference.is_ending &= is_gone(mistaken);
+        Some(difference)
     }
 
     /// Works like [`Self::of_changes`], if only the keys that a user has overwritten go back.
@@ -97,6 +101,7 @@ impl Difference {
         now: Option<KeyValue>,
         later: Later,
     ) -> Option<Self> {
+        let is_ending = !is_gone(old.as_ref()) && now.is_some() && is_gone(now.as_ref());
         (contents(old.as_ref()) != contents(now.as_ref())).then_some(Self {
             key,
             old,
@@ -104,6 +109,7 @@ impl Difference {
             later,
             is_rewound: false,
             is_young: false,
+            is_ending,
         })
     }
 

@@ -5,10 +5,10 @@
 //! | is derived by a controller of Kubernetes | skipped |
 //! | would get or lose a lease | skipped, or left if its old version is data |
 //! | belongs to another object of Kubernetes now | left |
-//! | is a terminating pod | created once it is gone, because its end cannot be stopped |
+//! | is a pod that the mistake has begun to delete | created once it is gone, because its end cannot be stopped |
 //! | was changed after the mistake | left |
 //! | would be deleted past its finalizers | left |
-use quorate_kubernetes::{Container, Identity, Origin, Registry, is_terminating};
+use quorate_kubernetes::{Container, Identity, Origin, Registry};
 use quorate_proto::mvccpb::KeyValue;
 
 use crate::difference::{Later, is_displaced, is_gone, is_opaque};
@@ -45,6 +45,7 @@ pub(super) fn decide(options: &Options, difference: &Difference, origin: Origin)
     }
     let object = options.registry.parse(&difference.key);
     let is_claim = object.is_some_and(|object| object.resource == "persistentvolumeclaims");
+    let is_pod = object.is_some_and(|object| object.resource == "pods");
     // Other programs store JSON with a UID too.
     let may_be_object = object.is_some() || !difference.either().value.starts_with(b"{");
     let reason = match (old, now) {
@@ -53,7 +54,7 @@ pub(super) fn decide(options: &Options, difference: &Difference, origin: Origin)
         }
         (Some(old), Some(now)) if is_claim && is_displaced(old, now) => Reason::ClaimIsDisplaced,
         (Some(old), Some(now)) if may_be_object && is_displaced(old, now) => Reason::Displaced,
-        _ if is_ending_pod(&options.registry, difference) => return Decision::Create,
+        _ if is_pod && difference.is_ending => return Decision::Create,
         _ if difference.later == Later::Changed => Reason::ChangedLater,
         _ if difference.later == Later::DeletedAgain => Reason::DeletedAgain,
         (None, Some(now)) if may_be_object && may_have_finalizers(&options.registry, now) => {
@@ -64,17 +65,6 @@ pub(super) fn decide(options: &Options, difference: &Difference, origin: Origin)
         (Some(_), None) => return Decision::Create,
     };
     Decision::leave(origin, reason)
-}
-
-/// Returns true for a pod that was intact, and is terminating now.
-pub(super) fn is_ending_pod(registry: &Registry, difference: &Difference) -> bool {
-    let key = registry.parse(&difference.key);
-    key.is_some_and(|key| key.resource == "pods")
-        && !is_gone(difference.old.as_ref())
-        && difference
-            .now
-            .as_ref()
-            .is_some_and(|now| is_terminating(&now.value))
 }
 
 /// Returns true if Kubernetes may do more for the deletion of an object than to delete its key.

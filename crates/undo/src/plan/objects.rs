@@ -18,7 +18,6 @@ use quorate_kubernetes::{
 };
 use quorate_proto::mvccpb::KeyValue;
 
-use super::keys::is_ending_pod;
 use crate::difference::is_back;
 use crate::store::{Lookup, look_up, scan};
 use crate::{Decision, Difference, Options, Plan, Reason, Store, Warning};
@@ -81,7 +80,7 @@ impl Object {
             position,
             identity: Identity::of(&difference.either().value),
             origin,
-            is_ending: is_ending_pod(registry, difference),
+            is_ending: role == Role::Pod && difference.is_ending,
             role,
             namespace: key.and_then(|key| key.namespace()),
             is_rewound: difference.is_rewound,
@@ -142,17 +141,25 @@ impl<'a, S: Store> Checker<'a, S> {
         }
         leave_orphans(&mut self.plan.objects, &mut left_uids);
         skip_pods_of_created_owners(&mut self.plan.objects);
+        self.leave_pods_of_jobs()?;
         for index in 0..self.plan.objects.len() {
-            let Some(old) = self.old_version(index)? else {
-                continue;
-            };
-            let object = &mut self.plan.objects[index];
-            if object.role == Role::Pod && is_tracked_by_job(&old.value) {
-                object.decision = Decision::Leave(Reason::JobHasFailed(self.options.target));
-                continue;
+            if let Some(old) = self.old_version(index)? {
+                let is_created = self.plan.objects[index].decision == Decision::Create;
+                self.warn(&old, is_created).await?;
             }
-            let is_created = object.decision == Decision::Create;
-            self.warn(&old, is_created).await?;
+        }
+        Ok(())
+    }
+
+    fn leave_pods_of_jobs(&mut self) -> Result<(), S::Error> {
+        for index in 0..self.plan.objects.len() {
+            if self.plan.objects[index].role == Role::Pod
+                && let Some(old) = self.old_version(index)?
+                && is_tracked_by_job(&old.value)
+            {
+                let reason = Reason::JobHasFailed(self.options.target);
+                self.plan.objects[index].decision = Decision::Leave(reason);
+            }
         }
         Ok(())
     }

@@ -387,6 +387,25 @@ fn terminating_pod_keeps_its_mark_and_is_created_once_it_is_gone() {
 }
 
 #[test]
+fn pod_that_is_deleted_after_its_mistaken_change_stays_deleted() {
+    let mut cluster = Cluster::default();
+    let (changed, deleted) = ("pods/n/changed", "pods/n/deleted");
+    cluster.put(changed, "", "");
+    cluster.put(deleted, "", "");
+    cluster.begin_mistake();
+    cluster.put(changed, r#","labels":{"a":"b"}"#, "");
+    cluster.put(deleted, MARK, "");
+    cluster.undo.until = Some(cluster.memory.data.borrow().revision);
+    for path in [changed, deleted] {
+        cluster.put(path, MARK, r#","status":"stopping""#);
+    }
+    *cluster.memory.ending.borrow_mut() = [changed, deleted].map(key).into();
+    let left = Decision::Leave(Reason::ChangedLater);
+    assert_eq!(decision(&cluster.undo(), changed), &left);
+    assert_eq!(cluster.written(), [deleted]);
+}
+
+#[test]
 fn edit_of_a_user_before_the_deletion_of_an_object_is_kept() {
     let mut cluster = Cluster::default();
     cluster.put("configmaps/n/c", "", r#","data":"first""#);

@@ -44,6 +44,14 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// Returns true if it creates a namespace or a definition, or stops its deletion.
+    #[must_use]
+    pub fn revives(&self, registry: &Registry, container: &Container) -> bool {
+        let key = registry.key_of(container);
+        let creates = |object: &Object| object.key == key && object.decision == Decision::Create;
+        self.stopped.contains(container) || self.objects.iter().any(creates)
+    }
+
     /// Returns the keys that [`replace_pods`](crate::replace_pods) writes.
     pub fn ending_pods(&self) -> impl Iterator<Item = &Bytes> {
         self.ending_pods.iter().map(|pod| &pod.key)

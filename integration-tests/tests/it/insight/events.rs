@@ -302,7 +302,8 @@ fn namespace_under_any_prefix_is_one_event_from_its_mark_on() {
         "deleted the namespace shop, with 2 keys in revisions 5 to 7",
     );
     assert_eq!(events.matches("  deletion  ").count(), 1, "{events}");
-    paste(&endpoint, &command);
+    let output = paste(&endpoint, &command);
+    assert_has(&output, &["To undo this: kubectl delete namespace shop\n"]);
     assert_eq!(keys(&endpoint), expected);
     assert_has(&ctl(&endpoint, "get /k8s/namespaces/shop"), &[intact]);
 }

@@ -122,7 +122,7 @@ async fn run(
         return report.check_complete();
     }
     confirm(&ctx.flags, "Write these changes?").await?;
-    let reversal = Reversal::begin(ctx, &selection, report).await?;
+    let reversal = Reversal::begin(ctx, &selection, &plan, report).await?;
     let stopped = std::mem::take(&mut plan.stopped);
     let must_follow_up = !stopped.is_empty() && earlier.can_follow_up();
     let rerun_flags = if is_searched && must_follow_up {

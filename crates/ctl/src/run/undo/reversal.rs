@@ -1,6 +1,7 @@
 //! The command that reverses an undo.
 
 use quorate_insight::selection::Selection;
+use quorate_undo::Plan;
 
 use super::pages::{Origin, Pages};
 use super::report::Report;
@@ -10,8 +11,8 @@ use crate::run::invocation::Connected;
 use crate::run::past::header;
 
 pub(super) struct Reversal {
-    /// Revision before the first write.
-    before: i64,
+    /// Revision before the first write. `None` if Kubernetes does the reversal.
+    before: Option<i64>,
     /// The command without its last revision. It reaches the same cluster, and has no password.
     pub(super) command: String,
 }
@@ -21,12 +22,22 @@ impl Reversal {
     pub(super) async fn begin(
         ctx: &Connected,
         selection: &Selection,
+        plan: &Plan,
         report: &Report,
     ) -> Outcome<Self> {
         let before = header(ctx, selection).await?.revision;
         report
             .text
             .line(&format!("Writing after revision {before}"));
+        // An undo deletes no namespace or definition, because Kubernetes must clean up after it.
+        if let Selection::Container(registry, container) = selection
+            && plan.revives(registry, container)
+        {
+            return Ok(Self {
+                before: None,
+                command: format!("kubectl delete {} {}", container.kind(), container.name()),
+            });
+        }
         let leases = if ctx.flags.bool("with-leases") {
             " --with-leases"
         } else {
@@ -37,7 +48,10 @@ impl Reversal {
             selection.arguments(),
             connection_flags(&ctx.flags, &ctx.settings)
         );
-        Ok(Self { before, command })
+        Ok(Self {
+            before: Some(before),
+            command,
+        })
     }
 
     /// Prints the command, limited to the revisions up to the last write. Warns if it would also undo writes of other clients.
@@ -47,17 +61,21 @@ impl Reversal {
         selection: &Selection,
         report: &mut Report,
     ) -> Outcome {
+        let Some(before) = self.before else {
+            report.show_undo(self.command);
+            return Ok(());
+        };
         let end = match report.revisions.last() {
             None => return Ok(()),
             // The revision of a write is unknown.
             Some(_) if report.revisions.contains(&0) => header(ctx, selection).await?.revision,
-            Some(&last) => last.max(self.before),
+            Some(&last) => last.max(before),
         };
         report.show_undo(format!("{} --until-revision {end}", self.command));
         let is_foreign = |revision: i64| {
-            revision > self.before && revision <= end && !report.revisions.contains(&revision)
+            revision > before && revision <= end && !report.revisions.contains(&revision)
         };
-        if !(self.before..=end).any(is_foreign) {
+        if !(before..=end).any(is_foreign) {
             return Ok(());
         }
         let mut keys = Pages::new(ctx, Origin::Current, selection, end).keys_only();

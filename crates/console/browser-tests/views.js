@@ -49,6 +49,15 @@ export const tests = {
     await tab.photograph("charts");
   },
 
+  async "cluster: the live line counts the writes in a transaction"({ programs, visit }) {
+    const member = await Member.start(programs.quorate, []);
+    const tab = await visit(member.console);
+    const success = Array.from({ length: 100 }, (_, number) => ({ request_put: { key: base64(`/many/${number}`) } }));
+    // There are at most four transactions per second.
+    const showsPuts = async () => (await tab.texts(".legend > *")).some((text) => /^writes\d{2,3}(\.\d)?\/s$/.test(text));
+    await during(() => member.call("kv/txn", { success }), () => until("at least ten writes per second", showsPuts));
+  },
+
   async "space: treemap and table"({ open, visit }) {
     const tab = await visit(open.console + address("space"));
     await tab.sees(".tile", MARKUP);

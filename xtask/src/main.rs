@@ -159,36 +159,6 @@ const COMMANDS: &[Command] = &[
         },
     },
     Command {
-        name: "bench",
-        usage: "bench --etcd PATH --tool PATH [--rounds N] [--only NAME] [--scale X] [--tls DIR] [--pin CPU,CPU] [--data DIR] | --etcd PATH --pictures DIR   compare with a real etcd",
-        run: |args| bench("member", args),
-    },
-    Command {
-        name: "bench-cluster",
-        usage: "bench-cluster --etcd PATH [--tool PATH] [--rounds N] [--only NAME] [--scale X] [--apart DIR]   clusters of three, the same",
-        run: |args| bench("cluster", args),
-    },
-    Command {
-        name: "bench-aged",
-        usage: "bench-aged --etcd PATH [--puts-per-txn N] [--only CASE] [--scale X] [--apiserver PATH]   all kinds of requests on aged data, the same",
-        run: |args| bench("aged", args),
-    },
-    Command {
-        name: "bench-endurance",
-        usage: "bench-endurance --etcd PATH [--compactions N] [--only CASE] [--scale X] [--data DIR] [--pictures DIR]   long churn and a reboot, the same",
-        run: |args| bench("endurance", args),
-    },
-    Command {
-        name: "bench-kubernetes",
-        usage: "bench-kubernetes --etcd PATH [--only idle|small|threads|large|beyond] [--seconds N] [--scale X] [--rounds N] [--data DIR]   the load of a control plane, the same",
-        run: |args| bench("kubernetes", args),
-    },
-    Command {
-        name: "bench-scale",
-        usage: "bench-scale --etcd PATH [--server quorate|etcd] [--only CASE] [--scale X] [--data DIR]   overload, large data and the quota, the same",
-        run: |args| bench("scale", args),
-    },
-    Command {
         name: "fuzz",
         usage: "fuzz bytes [--minutes N] [--keep] [TARGET..] | TARGET [SEED] | smoke | canary | list   parsers under libFuzzer; state machines by seeds",
         run: fuzz::run,

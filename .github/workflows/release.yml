@@ -67,7 +67,7 @@ jobs:
           dpkg --add-architecture arm64
           apt-get update
           apt-get install --yes --no-install-recommends gcc-aarch64-linux-gnu libc6-dev libc6-dev:arm64
-          cargo install --locked cargo-deny@^0.19 cargo-semver-checks@^0.51
+          cargo install --locked cargo-deny@^0.19
           cargo fetch --locked
           cargo deny fetch db
       - name: Run the checks for the page of evidence

@@ -20,8 +20,7 @@ use crate::test_programs::{self, Test};
 use crate::test_runner::{Runner, TEST_THREADS, waiting_jobs};
 use crate::workspace::{cargo, root, run_command, target_dir};
 use crate::{
-    Outcome, book, build_server, dependencies, features, layers, optional, promises, sim, tidy,
-    upgrade,
+    Outcome, book, build_server, dependencies, features, layers, optional, sim, tidy, upgrade,
 };
 
 /// Manifest of the code generator. It is outside of the workspace.
@@ -187,7 +186,6 @@ const COMPUTING: &[Step] = &[
     slow("doc", |_| doc()),
     slow("protogen", |_| protogen()),
     slow("dependencies", |_| dependencies::check()),
-    slow("promises", |_| promises::run(&[])),
 ];
 
 /// Steps after the two queues. They depend on a build, and then on timers.

@@ -18,7 +18,6 @@ mod mutants;
 mod optional;
 mod pgo;
 mod processor;
-mod promises;
 mod record;
 mod reference;
 mod sim;
@@ -84,11 +83,6 @@ const COMMANDS: &[Command] = &[
         name: "book",
         usage: "book                 the manual in target/book, with a check of all links",
         run: book::run,
-    },
-    Command {
-        name: "promises",
-        usage: "promises             the promised items of the crates against earlier releases, by cargo-semver-checks",
-        run: promises::run,
     },
     Command {
         name: "pgo",

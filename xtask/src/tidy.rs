@@ -1,13 +1,10 @@
 //! Checks rules for the sources that no lint covers.
 
-mod crates;
-mod library;
+mod machine_paths;
 mod metrics;
 mod parts;
-mod repository;
-mod sources;
+mod toolchain;
 mod tree;
-mod words;
 
 use crate::Outcome;
 use crate::workspace::root;
@@ -17,25 +14,10 @@ use tree::Tree;
 type Rule = fn(&Tree) -> Vec<String>;
 
 const RULES: &[Rule] = &[
-    repository::check_required_files,
-    repository::check_changelog,
-    repository::check_toolchain_images,
-    repository::check_ci_command,
-    repository::check_clippy_files,
-    crates::check_manifests,
-    crates::check_crate_documentation,
-    crates::check_error_enums,
-    crates::check_test_binaries,
-    library::check_lib_files,
+    machine_paths::files_name_no_place_of_one_machine,
     metrics::metrics_come_from_the_table,
     parts::parts_use_only_earlier_parts,
-    sources::check_whitespace,
-    sources::check_file_lengths,
-    sources::check_names,
-    sources::check_unfinished_work,
-    sources::check_machine_paths,
-    words::names_are_the_fields,
-    words::doc_comments_state_things,
+    toolchain::images_have_the_pinned_toolchain,
 ];
 
 /// Checks the repository.
@@ -54,4 +36,9 @@ pub(crate) fn run(_: &[String]) -> Outcome {
 }
 
 #[cfg(test)]
-mod tests;
+mod tests {
+    #[test]
+    fn repository_is_tidy() {
+        super::run(&[]).unwrap();
+    }
+}

@@ -90,13 +90,6 @@ impl Tree {
         self.files()
             .filter(|(path, _)| path.ends_with(".rs") && !path.contains("/generated/"))
     }
-
-    /// Returns the folders that hold a package, in order of path.
-    pub(crate) fn packages(&self) -> impl Iterator<Item = &str> {
-        self.files
-            .keys()
-            .filter_map(|path| path.strip_suffix("/Cargo.toml"))
-    }
 }
 
 fn extension(name: &str) -> Option<&str> {

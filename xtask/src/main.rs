@@ -66,7 +66,7 @@ const COMMANDS: &[Command] = &[
     },
     Command {
         name: "layers",
-        usage: "layers               which crate may depend on which",
+        usage: "layers               no tokio in the deterministic crates, and the order of the modules of node",
         run: layers::run,
     },
     Command {

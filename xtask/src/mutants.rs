@@ -7,12 +7,13 @@ mod patched_copy;
 mod results;
 
 use std::collections::BTreeSet;
+use std::error::Error;
 use std::fs;
 use std::path::Path;
 
 pub(crate) use command::run;
 
-use patch::{Patch, Texts};
+use patch::Patch;
 
 /// Folder of the patches in the repository.
 const FOLDER: &str = "simulator/mutants";
@@ -25,15 +26,12 @@ const HEADER_FIELDS: [&str; 3] = ["Row: ", "What: ", "Found by: "];
 ///
 /// # Errors
 /// Returns an error if a patch is invalid.
-fn read_patches(root: &Path) -> Result<Vec<Patch>, String> {
-    let io = |e: std::io::Error| format!("{FOLDER}: {e}");
+fn read_patches(root: &Path) -> Result<Vec<Patch>, Box<dyn Error>> {
     let mut patches = Vec::new();
-    for entry in fs::read_dir(root.join(FOLDER)).map_err(io)? {
-        let entry = entry.map_err(io)?;
-        let name = entry.file_name().to_string_lossy().into_owned();
-        if name.ends_with(".patch") {
-            let text = fs::read_to_string(entry.path()).map_err(io)?;
-            patches.push(Patch::parse(&name, &text)?);
+    for entry in fs::read_dir(root.join(FOLDER))? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|ending| ending == "patch") {
+            patches.push(Patch::read(path)?);
         }
     }
     patches.sort_by_key(|patch| patch.number);
@@ -44,7 +42,8 @@ fn read_patches(root: &Path) -> Result<Vec<Patch>, String> {
             return Err(format!(
                 "{:03}-{}: number or name is used twice",
                 patch.number, patch.name
-            ));
+            )
+            .into());
         }
         check_patch(patch, at == 0)?;
     }
@@ -60,7 +59,7 @@ fn check_patch(patch: &Patch, is_first: bool) -> Result<(), String> {
             .then_some(())
             .ok_or_else(|| bad("only the first patch is the switch's"));
     }
-    let lacks = |head: &&&str| !patch.header.lines().any(|line| line.starts_with(**head));
+    let lacks = |head: &&&str| !patch.header().any(|line| line.starts_with(**head));
     if let Some(head) = HEADER_FIELDS.iter().find(lacks) {
         return Err(bad(&format!("lacks a line \"{head}\"")));
     }
@@ -76,7 +75,7 @@ fn check_patch(patch: &Patch, is_first: bool) -> Result<(), String> {
 
 /// Returns the number in the line `Seeds from:` of a patch, if it has that line.
 fn first_seed(patch: &Patch) -> Option<Option<u64>> {
-    let mut lines = patch.header.lines();
+    let mut lines = patch.header();
     let text = lines.find_map(|line| line.strip_prefix("Seeds from: "))?;
     Some(text.replace('_', "").parse().ok())
 }
@@ -87,22 +86,10 @@ fn parse_mutant_name(line: &str) -> Option<&str> {
     rest.split_once('"').map(|(name, _)| name)
 }
 
-/// Applies all patches in order, in memory.
-///
-/// # Errors
-/// Returns an error for the first change that does not fit.
-fn apply_all(root: &Path, patches: &[Patch]) -> Result<Texts, String> {
-    let mut texts = Texts::new();
-    for patch in patches {
-        patch.apply(&mut texts, |path| fs::read_to_string(root.join(path)).ok())?;
-    }
-    Ok(texts)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::workspace::root;
+    use crate::workspace::{root, target_dir};
 
     /// Number of bugs of etcd in the table of mutants.
     const ROWS: u32 = 40;
@@ -111,7 +98,8 @@ mod tests {
     fn every_patch_applies_to_current_sources() {
         let patches = read_patches(&root()).unwrap();
         assert!(patches.len() > 30, "{} patches", patches.len());
-        let texts = apply_all(&root(), &patches).unwrap();
+        let scratch = target_dir().unwrap().join("mutants/test");
+        let texts = patch::apply_all(&root(), &scratch, &patches).unwrap();
         for patch in &patches[1..] {
             let asks = |text: &&String| text.contains(&format!("mutant!(\"{}\")", patch.name));
             assert!(texts.values().any(|text| asks(&text)), "{}", patch.name);

@@ -6,10 +6,10 @@ use std::sync::Mutex;
 use std::thread;
 
 use super::mutant_run::MutantRun;
-use super::patch::Patch;
+use super::patch::{Patch, apply_all};
 use super::patched_copy::prepare;
 use super::results::{Results, Verdict};
-use super::{apply_all, first_seed, read_patches};
+use super::{first_seed, read_patches};
 use crate::Outcome;
 use crate::workspace::{cargo, root, run_command, target_dir};
 
@@ -110,7 +110,7 @@ fn choose<'a>(patches: &'a [Patch], names: &[String]) -> Result<Vec<&'a Patch>, 
 
 /// Builds the simulator with all mutants in it. The build directory is kept, so that the next build is fast.
 fn build(root: &Path, patches: &[Patch]) -> Result<PathBuf, Box<dyn std::error::Error>> {
-    let texts = apply_all(root, patches)?;
+    let texts = apply_all(root, &target_dir()?.join("mutants/patched"), patches)?;
     let copy = prepare(root, &target_dir()?, &texts)?;
     let target = target_dir()?.join("mutants/build");
     let mut command = cargo();

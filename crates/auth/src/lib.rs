@@ -1,6 +1,6 @@
 //! Users, roles, permission checks and tokens, with etcd's rules.
 //!
-//! **This crate is offered** for other programs: its documented items keep working in later releases.
+//! **This crate is offered** for other programs.
 //!
 //! - [`AuthStore`] is used by the thread that applies the log. It changes users, roles and permissions in the transaction of a
 //!   log entry, and checks at apply whether an entry is allowed.

@@ -1,6 +1,6 @@
 //! The storage engine: [`redb`] with transactions that include the consistent index.
 //!
-//! **This crate is offered** for other programs: its documented items keep working in later releases.
+//! **This crate is offered** for other programs.
 //!
 //! The tables are the buckets of etcd's database ([`Table`]), with etcd's keys and values. Only two types write to a database in
 //! use ([`Backend::append_rows`] writes to a new one):

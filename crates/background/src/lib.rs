@@ -1,7 +1,7 @@
 //! Priority and pauses of background work, such as a defragmentation or the sending of a snapshot, and the scheduling
 //! policy of the other threads.
 //!
-//! **This crate is not offered** for new programs. Only the items that release 0.1.1 has documented keep working.
+//! **This crate is not offered**, and may change with any release.
 
 mod priority;
 mod renamed;

@@ -1,6 +1,6 @@
 //! A gRPC client for the etcd API, over TCP or Unix sockets, with or without TLS.
 //!
-//! **This crate is not offered** for new programs. Only the items that release 0.1.1 has documented keep working.
+//! **This crate is not offered**, and may change with any release.
 //!
 //! | endpoint | socket | TLS |
 //! |---|---|---|

@@ -1,6 +1,6 @@
 //! The configuration, as etcd has it: flags, `ETCD_*` variables or a YAML file. They become one typed [`Config`].
 //!
-//! **This crate is offered** only as `quorate_server::config`. Its documented items keep working in later releases.
+//! **This crate is offered** only as `quorate_server::config`.
 //!
 //! One table of flags defines all sources and the help text. A value that has no effect is accepted, and
 //! logged. All values are checked here; the files that they name are read by the server.

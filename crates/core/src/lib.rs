@@ -1,6 +1,6 @@
 //! One cluster member as a deterministic state machine: submissions, log completions and ticks in, work out.
 //!
-//! **This crate is offered** for other programs: its documented items keep working in later releases.
+//! **This crate is offered** for other programs.
 //!
 //! A [`Member`] owns raft and all replicated state ([`Stores`]). It has no threads, clocks or sockets, and leaves the
 //! writing of files to its driver. The driver reports events with `handle_*`, takes the [`Output`], does its work, and

@@ -1,6 +1,6 @@
 //! Finds the members of a new cluster through a discovery service or DNS.
 //!
-//! **This crate is not offered** for new programs. Only the items that release 0.1.1 has documented keep working.
+//! **This crate is not offered**, and may change with any release.
 //!
 //! [`join_cluster`] and [`srv_cluster`] return a list in the format of `--initial-cluster`. They block, and log through `tracing`.
 //! [`client_endpoints`] finds the endpoints for clients in DNS.

@@ -1,6 +1,6 @@
 //! The file system interface: real files, and a simulated disk that can crash.
 //!
-//! **This crate is offered** for other programs: its documented items keep working in later releases.
+//! **This crate is offered** for other programs.
 //!
 //! All durable data of the project goes through two small traits: [`Disk`] (one directory tree) and [`File`] (one open file with
 //! explicit positions). There are two implementations:

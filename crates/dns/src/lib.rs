@@ -1,6 +1,6 @@
 //! Look-ups in the hosts file and in DNS, by the rules and with the error texts of Go's resolver.
 //!
-//! **This crate is not offered** for new programs. Only the items that release 0.1.1 has documented keep working.
+//! **This crate is not offered**, and may change with any release.
 //!
 //! [`Resolver::default`] uses the files of the system. [`Resolver::new`] takes a name server and a hosts file.
 //!

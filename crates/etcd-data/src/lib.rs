@@ -1,6 +1,6 @@
 //! Conversion of a data directory from etcd's format to Quorate's, and back.
 //!
-//! **This crate is not offered** for new programs. Only the items that release 0.1.1 has documented keep working.
+//! **This crate is not offered**, and may change with any release.
 //!
 //! [`take_over`] and [`to_etcd`] convert the directory of a stopped member in place, and [`inspect`] describes it. The member
 //! keeps its ids, its term and vote, its database, and the bytes of its log entries. The old files are moved to subdirectories

@@ -1,6 +1,6 @@
 //! Text formats of Go's standard library that etcd's users and members see.
 //!
-//! **This crate is not offered** for new programs. Only the items that release 0.1.1 has documented keep working.
+//! **This crate is not offered**, and may change with any release.
 //!
 //! ```
 //! use quorate_go_std::{GoDuration, Url};

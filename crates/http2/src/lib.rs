@@ -1,6 +1,6 @@
 //! Server side of an HTTP/2 connection without I/O: it processes received bytes and produces requests and bytes to write.
 //!
-//! **This crate is not offered** for new programs. Only the items that release 0.1.1 has documented keep working.
+//! **This crate is not offered**, and may change with any release.
 //!
 //! It uses no sockets, clocks or threads. The caller reads from the socket, and writes the output to it.
 //!

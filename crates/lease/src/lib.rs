@@ -1,6 +1,6 @@
 //! The lessor: grant, renew, expire and checkpoint leases.
 //!
-//! **This crate is offered** for other programs: its documented items keep working in later releases.
+//! **This crate is offered** for other programs.
 //!
 //! A lease is a time to live with keys attached to it; when it ends, its keys are deleted. [`Lessor`] keeps the leases of one
 //! member. It is deterministic: it has no threads and no clock, and time is an argument. Leases are stored in the table `lease`

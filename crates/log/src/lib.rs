@@ -1,6 +1,6 @@
 //! The log: lines in zap's format, written by a separate thread.
 //!
-//! **This crate is offered** only as `quorate_server::log`. Its documented items keep working in later releases.
+//! **This crate is offered** only as `quorate_server::log`.
 //!
 //! The thread that logs a line builds it and puts it into a bounded queue. A writer thread writes the queued lines,
 //! with one call per output. Logging never waits. If the queue is full, lines are dropped, and the writer reports how

@@ -1,6 +1,6 @@
 //! A multi-version key-value store with watch, compaction and etcd's hashes.
 //!
-//! **This crate is offered** for other programs: its documented items keep working in later releases.
+//! **This crate is offered** for other programs.
 //!
 //! Every write gets the next revision. Every revision stays readable until a compaction removes it. The stored
 //! records are the same, byte for byte, as in etcd, so that the same history has the same hash in both.

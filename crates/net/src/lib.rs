@@ -1,6 +1,6 @@
 //! Listeners and connections of a member: TCP and Unix sockets, with or without TLS.
 //!
-//! **This crate is not offered** for new programs. Only the items that release 0.1.1 has documented keep working.
+//! **This crate is not offered**, and may change with any release.
 //!
 //! ```text
 //! Listener -> register -> ActiveListener -> accept -> Incoming -> establish (TlsAcceptor) -> Stream

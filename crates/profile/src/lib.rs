@@ -1,6 +1,6 @@
 //! CPU and heap profiles of this process in the format of pprof.
 //!
-//! **This crate is not offered** for new programs. Only the items that release 0.1.1 has documented keep working.
+//! **This crate is not offered**, and may change with any release.
 //!
 //! | profile | source of the stacks |
 //! |---|---|

@@ -1,6 +1,6 @@
 //! Wire and record types of etcd v3: messages of clients and of Raft, and the records in the backend's tables.
 //!
-//! **This crate is offered** for other programs: its documented items keep working in later releases.
+//! **This crate is offered** for other programs.
 //!
 //! `xtask/protogen` generates `src/generated` from the `.proto` files in `proto/`. The generated code is checked in, so that
 //! nobody needs a Protobuf compiler. Bytes fields are [`bytes::Bytes`]. Enum fields are `i32`, with a matching Rust enum. Unknown

@@ -1,6 +1,6 @@
 //! Two proxies in front of a cluster: a TCP gateway and a gRPC proxy.
 //!
-//! **This crate is not offered** for new programs. Only the items that release 0.1.1 has documented keep working.
+//! **This crate is not offered**, and may change with any release.
 //!
 //! ```text
 //! gateway:    client -> balancer -> member

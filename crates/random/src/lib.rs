@@ -1,6 +1,6 @@
 //! Seeded random numbers for tests, fuzz targets and simulations.
 //!
-//! **This crate is not offered** for new programs. Only the items that release 0.1.1 has documented keep working.
+//! **This crate is not offered**, and may change with any release.
 //!
 //! The same seed gives the same numbers in every version, because recorded seeds must repeat their runs.
 //!

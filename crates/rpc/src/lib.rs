@@ -1,6 +1,6 @@
 //! The API server: gRPC services, their JSON gateway, health and metrics on one port.
 //!
-//! **This crate is not offered** for new programs. Only the items that release 0.1.1 has documented keep working.
+//! **This crate is not offered**, and may change with any release.
 //!
 //! ```text
 //! socket -> TLS, if the listener has it

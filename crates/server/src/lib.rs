@@ -9,7 +9,7 @@
 //! # }
 //! ```
 //!
-//! **This crate is offered** for other programs: its documented items keep working in later releases.
+//! **This crate is offered** for other programs.
 //!
 //! # Features
 //!

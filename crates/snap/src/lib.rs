@@ -1,6 +1,6 @@
 //! WAL snapshot files, and etcd's database image.
 //!
-//! **This crate is offered** for other programs: its documented items keep working in later releases.
+//! **This crate is offered** for other programs.
 //!
 //! A snapshot file contains the data that a member needs besides its database to start from an index: the metadata of the
 //! snapshot and the membership. This crate does not interpret these bytes. [`Snapshotter::save`] writes a snapshot atomically,

@@ -1,6 +1,6 @@
 //! TLS for clients and members, with the rules and texts of etcd.
 //!
-//! **This crate is not offered** for new programs. Only the items that release 0.1.1 has documented keep working.
+//! **This crate is not offered**, and may change with any release.
 //!
 //! This crate parses and verifies certificates itself (`certificate`, `path_search.rs`), because `webpki` and `x509-cert` reject some
 //! chains that Go accepts, and vice versa. `aws-lc-rs` verifies signatures. A test compares the results with Go's for the chains in

@@ -1,6 +1,6 @@
 //! Traces of requests, sent to an OpenTelemetry collector.
 //!
-//! **This crate is not offered** for new programs. Only the items that release 0.1.1 has documented keep working.
+//! **This crate is not offered**, and may change with any release.
 //!
 //! Up to 8,192 spans wait for the `traces` thread (`QUEUED_SPANS_MAX`). Further spans are dropped.
 //!

@@ -1,6 +1,6 @@
 //! Communication between cluster members, in the peer protocol of etcd 3.7.
 //!
-//! **This crate is not offered** for new programs. Only the items that release 0.1.1 has documented keep working.
+//! **This crate is not offered**, and may change with any release.
 //!
 //! ```text
 //! outbound: Transport::send -> StreamWriter (a stream that the peer opened), or

@@ -1,6 +1,6 @@
 //! The tree of files and directories of etcd's v2 API, stored as ordinary keys of the v3 store.
 //!
-//! **This crate is not offered** for new programs. Only the items that release 0.1.1 has documented keep working.
+//! **This crate is not offered**, and may change with any release.
 //!
 //! ```text
 //! KeyRequest --read--> Tree::get --> Event

@@ -1,6 +1,6 @@
 //! Write-ahead log for raft with group commit, repair, and checksums that identify the member.
 //!
-//! **This crate is offered** for other programs: its documented items keep working in later releases.
+//! **This crate is offered** for other programs.
 //!
 //! The log is a directory of segments. [`Wal::append`] writes any number of [`Batch`]es (entries, hard state, snapshot mark) with
 //! one vectored write, and one sync if a batch has [`must_sync`](Batch::must_sync). It does not copy payloads. It returns [`Synced`], a

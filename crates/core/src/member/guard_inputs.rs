@@ -68,7 +68,6 @@ impl Member {
     }
 }
 
-// `cargo xtask promises` fails if the attribute of this block moves to its methods.
 #[doc(hidden)]
 impl Member {
     /// Handles the result of a request for the lineage summary of a peer in [`Output::introductions`](crate::Output::introductions). Without a

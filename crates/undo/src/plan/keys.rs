@@ -11,7 +11,7 @@
 use quorate_kubernetes::{Container, Identity, Origin, Registry};
 use quorate_proto::mvccpb::KeyValue;
 
-use crate::difference::{Later, is_displaced, is_gone, is_opaque};
+use crate::difference::{Later, is_displaced, is_opaque};
 use crate::{Decision, Difference, Options, Reason};
 
 /// Returns the origin of an object. `stopped` has the namespaces whose running deletion the undo stops.

@@ -200,6 +200,10 @@ impl Report {
         counts.created + counts.changed + counts.deleted
     }
 
+    pub(super) fn is_left(&self, key: &str) -> bool {
+        self.left.contains_key(&escape(key.as_bytes()))
+    }
+
     /// Fails if a key is left.
     pub(super) fn check_complete(&self) -> Outcome {
         match self.left.len() {

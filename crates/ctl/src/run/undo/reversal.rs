@@ -1,6 +1,7 @@
 //! The command that reverses an undo.
 
 use quorate_insight::selection::Selection;
+use quorate_kubernetes::Container;
 use quorate_undo::Plan;
 
 use super::pages::{Origin, Pages};
@@ -11,8 +12,10 @@ use crate::run::invocation::Connected;
 use crate::run::past::header;
 
 pub(super) struct Reversal {
-    /// Revision before the first write. `None` if Kubernetes does the reversal.
-    before: Option<i64>,
+    /// Revision before the first write.
+    before: i64,
+    /// The selected namespace or definition, with its key, if the plan brings it back.
+    revived: Option<(Container, String)>,
     /// The command without its last revision. It reaches the same cluster, and has no password.
     pub(super) command: String,
 }
@@ -29,15 +32,12 @@ impl Reversal {
         report
             .text
             .line(&format!("Writing after revision {before}"));
-        // An undo deletes no namespace or definition, because Kubernetes must clean up after it.
-        if let Selection::Container(registry, container) = selection
-            && plan.revives(registry, container)
-        {
-            return Ok(Self {
-                before: None,
-                command: format!("kubectl delete {} {}", container.kind(), container.name()),
-            });
-        }
+        let revived = match selection {
+            Selection::Container(registry, container) if plan.revives(registry, container) => {
+                Some((container.clone(), registry.key_of(container)))
+            }
+            _ => None,
+        };
         let leases = if ctx.flags.bool("with-leases") {
             " --with-leases"
         } else {
@@ -49,7 +49,8 @@ impl Reversal {
             connection_flags(&ctx.flags, &ctx.settings)
         );
         Ok(Self {
-            before: Some(before),
+            before,
+            revived,
             command,
         })
     }
@@ -61,10 +62,18 @@ impl Reversal {
         selection: &Selection,
         report: &mut Report,
     ) -> Outcome {
-        let Some(before) = self.before else {
-            report.show_undo(self.command);
+        // An undo deletes no namespace or definition, because Kubernetes must clean up after it. One that was left is somebody else's.
+        if let Some((container, key)) = &self.revived
+            && !report.is_left(key)
+        {
+            report.show_undo(format!(
+                "kubectl delete {} {}",
+                container.kind(),
+                container.name()
+            ));
             return Ok(());
-        };
+        }
+        let before = self.before;
         let end = match report.revisions.last() {
             None => return Ok(()),
             // The revision of a write is unknown.

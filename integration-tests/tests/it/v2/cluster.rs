@@ -3,6 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use quorate_integration_tests::cluster::LinkRules;
 use quorate_integration_tests::http1::{Connection, Request, Response};
 
@@ -180,19 +181,22 @@ fn v3_write_that_v2_authentication_overtakes_changes_nothing() {
 #[test]
 fn v3_write_of_v2_keys_may_be_as_large_as_any_other() {
     let _machine_share = crate::machine::share_machine();
-    let cluster = start_cluster(&["--enable-v2", "--max-request-bytes=1000"]);
+    // At this size, the guard also lengthens the request's length by a byte.
+    let cluster = start_cluster(&["--enable-v2", "--max-request-bytes=16390"]);
     let endpoint = cluster.member(cluster.wait_leader().unwrap()).endpoint();
-    // Each length is that of the value in units of three bytes.
     let accepted_lengths = |key: &str| {
         let is_accepted = |length: &usize| {
-            let body = format!(r#"{{"key":"{key}","value":"{}"}}"#, "eHh4".repeat(*length));
+            let value = BASE64_STANDARD.encode("x".repeat(*length));
+            let body = format!(
+                r#"{{"key":"{}","value":"{value}"}}"#,
+                BASE64_STANDARD.encode(key)
+            );
             let put = Request::new("POST /v3/kv/put").body(&body);
             put.send(&endpoint).unwrap().status == 200
         };
-        Vec::from_iter((315..335).filter(is_accepted))
+        Vec::from_iter((16_340..16_360).filter(is_accepted))
     };
-    // The keys are `/v3store/002/k//1/a` and `/v2store/002/k//1/a`.
-    let others = accepted_lengths("L3Yzc3RvcmUvMDAyL2svLzEvYQ==");
+    let others = accepted_lengths("/v3store/002/k//1/a");
     assert!((1..20).contains(&others.len()), "{others:?}");
-    assert_eq!(accepted_lengths("L3Yyc3RvcmUvMDAyL2svLzEvYQ=="), others);
+    assert_eq!(accepted_lengths("/v2store/002/k//1/a"), others);
 }

@@ -40,9 +40,9 @@ pub(super) async fn propose_guarded(
     identity: Identity,
 ) -> Result<ApplyResult, Status> {
     let is_txn = matches!(request, Request::Txn(_));
-    let request_bytes = request.encoded_len();
+    let request_bytes = bytes_in_entry(&request);
     let guarded = Request::Txn(with_guard(request, context.withheld.v2_guard()));
-    let added_bytes = guarded.encoded_len() - request_bytes;
+    let added_bytes = bytes_in_entry(&guarded) - request_bytes;
     let author = author_of(context, call, &identity.username);
     let raft = &context.raft_client;
     let proposal = raft.propose_enlarged(author, call.origin(), guarded, identity, added_bytes);
@@ -57,6 +57,12 @@ pub(super) async fn propose_guarded(
         }
         Err(status) => Err(status),
     }
+}
+
+/// Returns the size of a request with the length that precedes it in an entry.
+fn bytes_in_entry(request: &Request) -> usize {
+    let len = request.encoded_len();
+    prost::length_delimiter_len(len) + len
 }
 
 /// Returns a write as a transaction in which each branch that can run begins with `guard`.

@@ -1,7 +1,8 @@
 //! Tests of the warning about a large deletion, and of printed commands, which are pasted into a shell.
 
 use std::collections::BTreeSet;
-use std::process::Command;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::process::{Command, Stdio};
 
 use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::{ServerSetup, ctl, quoratectl};
@@ -198,4 +199,33 @@ fn key_cannot_forge_the_undo_command_in_a_pipe() {
         own_undo(&output).starts_with("quoratectl rollback") && !output.contains('\x1b'),
         "{output}"
     );
+}
+
+#[test]
+fn namespace_that_another_client_creates_during_the_prompt_is_not_offered_for_deletion() {
+    let (setup, _server) = start_member(&[]);
+    let endpoint = setup.endpoint();
+    let namespace = "/registry/namespaces/shop";
+    run(
+        &endpoint,
+        &[
+            &format!(r#"put {namespace} {{"metadata":{{"uid":"old"}}}}"#),
+            &format!(r#"put {namespace} {{"metadata":{{"uid":"old","deletionTimestamp":"t"}}}}"#),
+            &format!("del {namespace}"),
+        ],
+    );
+    let mut command = Command::new(quoratectl());
+    command.args(["undo", "--namespace=shop", "--endpoints", &endpoint]);
+    command.stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut undo = command.stderr(Stdio::piped()).spawn().unwrap();
+    let mut messages = BufReader::new(undo.stderr.take().unwrap()).lines();
+    assert!(messages.any(|line| line.unwrap().contains("[y/N]")));
+    let create = format!(r#"put {namespace} {{"metadata":{{"uid":"new"}}}}"#);
+    run(&endpoint, &[&create]);
+    undo.stdin.take().unwrap().write_all(b"y\n").unwrap();
+    let output = undo.wait_with_output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert_has(&text, &[&format!("left   {namespace}")]);
+    assert!(!text.contains("kubectl delete"), "{text}");
+    assert_eq!(output.status.code(), Some(1));
 }

@@ -433,6 +433,19 @@ impl Run {
         leader.or(Some(number)).filter(leads)
     }
 
+    /// Returns true if the member list of one host has the member of another. A leader sends nothing to any other member.
+    fn lists(&self, leader: u64, number: u64) -> bool {
+        let [leader, member] = [leader, number].map(|n| self.hosts[&n].member());
+        leader.zip(member).is_some_and(|(leader, member)| {
+            let id = member.status().member_id();
+            leader
+                .status()
+                .members()
+                .iter()
+                .any(|listed| listed.id == id.0)
+        })
+    }
+
     /// Returns true if two members have the same number of entries and different keys.
     pub(super) fn differs(&self, number: u64, other: u64) -> bool {
         let state = |number| {
@@ -466,7 +479,9 @@ impl Run {
             let leader = self
                 .leader_of(number)
                 .filter(|_| self.now_ms.is_multiple_of(1_000));
-            let Some(leader) = leader.filter(|leader| self.differs(number, *leader)) else {
+            let differs =
+                |leader: &u64| self.lists(*leader, number) && self.differs(number, *leader);
+            let Some(leader) = leader.filter(differs) else {
                 continue;
             };
             let [own, its] = [number, leader].map(|n| self.hosts[&n].member().map(|m| m.lineage()));

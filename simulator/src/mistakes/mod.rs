@@ -249,6 +249,16 @@ mod tests {
     use super::operator::damage_database;
     use super::*;
 
+    /// In the first, a forced member gets the term that another cluster's member knows for its ID. In the second, all lose their
+    /// lineages, and a member with another history is forced.
+    #[test]
+    fn forced_member_neither_counts_as_the_leader_of_others_nor_costs_their_data() {
+        for seed in [5_007_093_007_046, 5_007_093_009_618] {
+            let ended = run_seed(seed, Trace::Off).ended;
+            assert!(matches!(ended, RunResult::Clean), "{seed}: {ended:?}");
+        }
+    }
+
     /// Without lineage summaries, only the state of a source shows that it has another history. Asking for it again cannot help.
     #[test]
     fn member_whose_log_fits_no_state_of_the_cluster_rejoins() {

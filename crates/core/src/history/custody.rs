@@ -67,6 +67,7 @@ impl OwnData<'_> {
         for peer in peers.into_iter().filter(|peer| peer.has_leader) {
             match self.custody_of(&peer.history) {
                 Custody::Apart => return Custody::Apart,
+                _ if self.may_have_mixed_with(peer) => {}
                 Custody::Committed if self.is_overtaken_by(peer) => {
                     best = best.max(Custody::Committable);
                 }
@@ -74,6 +75,13 @@ impl OwnData<'_> {
             }
         }
         best
+    }
+
+    /// Returns true if `peer` may be forced from a copy that differs before the part that both lineages know. Copies that have lost their
+    /// lineages can mix, and no comparison of states repairs the one that goes on alone.
+    fn may_have_mixed_with(self, peer: &LineageSummary) -> bool {
+        let know_origins = self.committed.origin.is_some() && peer.history.origin.is_some();
+        !peer.lists_asker && !know_origins
     }
 
     /// Returns true if `peer` has committed an entry of a later term than any in this log, in the same cluster and lineage. The terms of
@@ -92,7 +100,7 @@ impl OwnData<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Branch;
+    use super::super::{Branch, Origin};
     use super::*;
 
     /// Returns a lineage with one branch, which has the entries 1 to `last`.
@@ -114,6 +122,7 @@ mod tests {
         LineageSummary {
             history,
             has_leader,
+            lists_asker: true,
             ..LineageSummary::default()
         }
     }
@@ -167,5 +176,25 @@ mod tests {
         assert_eq!(own.custody_in([&leaderless, &behind]), Custody::Unproven);
         assert_eq!(own.custody_in([&led, &behind]), Custody::All);
         assert_eq!(own.custody_in([&led, &rival]), Custody::Apart);
+    }
+
+    #[test]
+    fn forced_cluster_has_the_data_only_if_both_lineages_know_their_origin() {
+        let custody = |has_own_origin, has_other_origin| {
+            let known = |has_origin: bool| Lineage {
+                origin: has_origin.then(Origin::default),
+                ..lineage(1, 5)
+            };
+            let own = OwnData {
+                committed: &known(has_own_origin),
+                logged: Some(&known(has_own_origin)),
+            };
+            let mut forced = peer(known(has_other_origin), true);
+            forced.lists_asker = false;
+            own.custody_in([&forced])
+        };
+        assert_eq!(custody(true, true), Custody::All);
+        assert_eq!(custody(true, false), Custody::Unproven);
+        assert_eq!(custody(false, true), Custody::Unproven);
     }
 }

@@ -435,7 +435,9 @@ mod tests {
     /// Returns the lineage summary of a member with one entry, in a branch with this id.
     fn summary(member_id: u64, branch: u64) -> LineageSummary {
         let branches = format!(r#"[{{"id":{branch},"term":1,"first":1,"last":1}}]"#);
-        let text = format!(r#"{{"branches":{branches},"is_blank":false,"index":1,"term":1}}"#);
+        let text = format!(
+            r#"{{"branches":{branches},"origin":{{"id":0,"revision":1}},"is_blank":false,"index":1,"term":1}}"#
+        );
         let history = serde_json::from_str(&text).unwrap();
         LineageSummary {
             cluster_id: 7,

@@ -34,6 +34,7 @@ fn summary(last: u64, has_leader: bool) -> LineageSummary {
         is_running: true,
         may_vote: true,
         has_leader,
+        lists_asker: true,
         ..LineageSummary::default()
     }
 }
@@ -165,7 +166,6 @@ fn entries_that_can_never_be_committed_do_not_prevent_a_rejoin() {
         let mut member = member_with_uncommitted_entries();
         let mut peer = LineageSummary {
             history: member.history_summary().history,
-            lists_asker: true,
             ..summary(0, true)
         };
         // The empty entry of a new leader follows the committed put.

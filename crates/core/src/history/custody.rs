@@ -78,7 +78,8 @@ impl OwnData<'_> {
     }
 
     /// Returns true if `peer` may be forced from a copy that differs before the part that both lineages know. Copies that have lost their
-    /// lineages can mix, and no comparison of states repairs the one that goes on alone.
+    /// lineages can mix, and no comparison of states repairs the one that goes on alone. Only a peer that lists this member is known not
+    /// to be forced.
     fn may_have_mixed_with(self, peer: &LineageSummary) -> bool {
         let know_origins = self.committed.origin.is_some() && peer.history.origin.is_some();
         !peer.lists_asker && !know_origins

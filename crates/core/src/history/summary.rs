@@ -45,7 +45,7 @@ pub struct LineageSummary {
     pub has_leader: bool,
     /// True if it is the only voter of its cluster.
     pub is_sole_voter: bool,
-    /// In a response, true if the asker is a member of its cluster. It is false before release 0.1.7.
+    /// In a response, true if the asker is known to be a member of its cluster. Release 0.1.6 never says so.
     pub lists_asker: bool,
     /// Checksum of its `--initial-cluster-token`.
     pub token: Option<u32>,

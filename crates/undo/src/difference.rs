@@ -101,8 +101,11 @@ impl Difference {
         now: Option<KeyValue>,
         later: Later,
     ) -> Option<Self> {
-        let is_ending = !is_gone(old.as_ref()) && now.is_some() && is_gone(now.as_ref());
-        (contents(old.as_ref()) != contents(now.as_ref())).then_some(Self {
+        if contents(old.as_ref()) == contents(now.as_ref()) {
+            return None;
+        }
+        let is_ending = now.is_some() && is_gone(now.as_ref()) && !is_gone(old.as_ref());
+        Some(Self {
             key,
             old,
             now,

@@ -73,18 +73,17 @@ impl Reversal {
             ));
             return Ok(());
         }
-        let before = self.before;
         let end = match report.revisions.last() {
             None => return Ok(()),
             // The revision of a write is unknown.
             Some(_) if report.revisions.contains(&0) => header(ctx, selection).await?.revision,
-            Some(&last) => last.max(before),
+            Some(&last) => last.max(self.before),
         };
         report.show_undo(format!("{} --until-revision {end}", self.command));
         let is_foreign = |revision: i64| {
-            revision > before && revision <= end && !report.revisions.contains(&revision)
+            revision > self.before && revision <= end && !report.revisions.contains(&revision)
         };
-        if !(before..=end).any(is_foreign) {
+        if !(self.before..=end).any(is_foreign) {
             return Ok(());
         }
         let mut keys = Pages::new(ctx, Origin::Current, selection, end).keys_only();

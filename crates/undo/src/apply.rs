@@ -65,7 +65,7 @@ pub async fn apply<S: Store>(
     write_batch(store, &batch, observer).await?;
 
     let mut endangered = Vec::new();
-    for (number, step) in order(&plan.objects).into_iter().enumerate() {
+    for (number, step) in order(&plan.objects, &plan.stopped).into_iter().enumerate() {
         if number > 0 {
             store.pause(CONTROLLER_PAUSE).await;
         }

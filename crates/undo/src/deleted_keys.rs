@@ -15,6 +15,7 @@ use quorate_proto::mvccpb::KeyValue;
 
 use crate::change_file::{Change, ChangeFile};
 use crate::difference::{Later, is_back, is_displaced, is_gone, is_opaque};
+use crate::pass::Pass;
 use crate::{Difference, FileError, TemporaryFile};
 
 /// Most deletions of a key that are undone after a deletion was stopped. A controller that deletes it more often has a reason.
@@ -42,6 +43,8 @@ pub struct DeletedKeys {
     file: ChangeFile,
     /// Set once the keys have been written, if only the rest of a stopped deletion is undone.
     stopped: Option<Stopped>,
+    /// The deletion of the selected namespace.
+    pass: Pass,
 }
 
 /// The past of a key that was deleted.
@@ -77,6 +80,7 @@ impl DeletedKeys {
             keys: BTreeMap::new(),
             file: ChangeFile::new(file),
             stopped: None,
+            pass: Pass::default(),
         }
     }
 
@@ -89,6 +93,13 @@ impl DeletedKeys {
         if object.is_some_and(|object| object.is_event()) {
             return Ok(());
         }
+        let is_selected = selection.contains(&change.kv.key);
+        if let (Selection::Container(_, Container::Namespace(_)), Some(object)) =
+            (selection, object)
+            && is_selected
+        {
+            self.pass.add(object, &change);
+        }
         let is_known = self.keys.contains_key(&change.kv.key);
         if !change.is_part_of_deletion() {
             if is_known && let Some(back) = Identity::of(&change.kv.value) {
@@ -100,7 +111,6 @@ impl DeletedKeys {
         let previous = change.previous.as_ref();
         let identity = previous.and_then(|kv| Identity::of(&kv.value));
         let revision = change.kv.mod_revision;
-        let is_selected = selection.contains(&change.kv.key);
         // The garbage collector takes its time.
         let until = self.mistake.until.filter(|_| is_selected);
         let until = until.unwrap_or(i64::MAX);
@@ -139,6 +149,13 @@ impl DeletedKeys {
             deleted.position = Some(self.file.append(&stored)?);
         }
         Ok(())
+    }
+
+    /// Returns the revision of the last deletion, if Kubernetes is in the middle of emptying the selected namespace. A plan should wait
+    /// until this returns `None`, or until the revision stays the same.
+    #[must_use]
+    pub fn running_pass(&self) -> Option<i64> {
+        self.pass.progress()
     }
 
     /// Limits all further comparisons to the rest of the deletions of these containers, which were still running at `revision`.

@@ -6,6 +6,7 @@
 //! | step | rules |
 //! |---|---|
 //! | find the [`Difference`] that the mistake has made to each key | `difference.rs`, `deleted_keys.rs` |
+//! | wait while Kubernetes empties a namespace | `pass.rs` |
 //! | decide whether the key is written: [`Planner`] | `plan/keys.rs` for any key, `plan/objects.rs` for objects of Kubernetes |
 //! | order the writes | `plan/order.rs` |
 //! | write them: [`apply`], and then [`replace_pods`] | `apply.rs` |
@@ -18,6 +19,7 @@ mod change_file;
 mod decision;
 mod deleted_keys;
 mod difference;
+mod pass;
 mod plan;
 mod store;
 

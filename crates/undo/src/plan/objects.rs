@@ -49,6 +49,8 @@ pub(super) enum Role {
     /// A definition, or a namespace that exists.
     Container,
     MissingNamespace(Container),
+    /// A StatefulSet replaces a missing claim by an empty one.
+    Claim,
     Pod,
     Other,
 }
@@ -71,6 +73,7 @@ impl Object {
             }
             (Some(_), _) => Role::Container,
             (None, Some("serviceaccounts")) => Role::Account,
+            (None, Some("persistentvolumeclaims")) => Role::Claim,
             (None, Some("pods")) => Role::Pod,
             (None, _) => Role::Other,
         };

@@ -5,8 +5,11 @@
 //! | an object without its owner | deleting it | owners come first |
 //! | an owner without its dependents | creating new ones | these follow it at once |
 //!
-//! The API server creates nothing in a missing namespace. So that comes last, and each generation in it gets a step of its own.
+//! The API server creates nothing in a missing namespace. So that comes last, and each generation in it gets a step of its own. A
+//! terminating one cannot wait, because its controller would delete the objects again. Only accounts and claims precede it.
 use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_kubernetes::Container;
 
 use super::Object;
 use super::objects::Role;
@@ -24,8 +27,9 @@ enum Step {
     MissingNamespaces,
 }
 
-/// Returns the steps that write each of the `objects` once, each as the indexes of its objects in their order.
-pub(crate) fn order(objects: &[Object]) -> Vec<Vec<usize>> {
+/// Returns the steps that write each of the `objects` once, each as the indexes of its objects in their order. `stopped` has the
+/// namespaces whose running deletion they stop.
+pub(crate) fn order(objects: &[Object], stopped: &[Container]) -> Vec<Vec<usize>> {
     let mut missing = BTreeSet::new();
     let mut indexes = BTreeMap::new();
     for (index, object) in objects.iter().enumerate() {
@@ -44,14 +48,14 @@ pub(crate) fn order(objects: &[Object]) -> Vec<Vec<usize>> {
             None => (usize::MAX, DEPTH_MAX),
         };
         let is_unowned = depth == 0 || object.identity.is_none();
-        let is_protected = object
-            .namespace
-            .as_ref()
-            .is_some_and(|namespace| missing.contains(namespace));
+        let namespace = object.namespace.as_ref();
+        let is_protected = namespace.is_some_and(|own| missing.contains(own));
+        let is_stopped = namespace.is_some_and(|own| stopped.contains(own));
         let (step, place) = match object.role {
             Role::MissingNamespace(_) => (Step::MissingNamespaces, (0, 0)),
             // A controller creates the default account as soon as its namespace is active.
             Role::Account if is_unowned => (Step::Preconditions, (0, 0)),
+            Role::Claim if is_unowned && is_stopped => (Step::Preconditions, (0, 0)),
             Role::Container if is_unowned => (Step::Preconditions, (1, 0)),
             _ if is_protected => (Step::Generation(depth), (0, 0)),
             _ => (Step::Families, (root, depth)),

@@ -346,6 +346,66 @@ fn stopped_namespace_gets_its_account_first_and_the_pods_of_surviving_controller
 }
 
 #[test]
+fn claims_are_back_before_their_namespace_is_active() {
+    let mut cluster = Cluster::default();
+    let order = [
+        "persistentvolumeclaims/n/c",
+        "namespaces/n",
+        "configmaps/n/c",
+    ];
+    for path in order {
+        cluster.put(path, "", "");
+    }
+    cluster.begin_mistake();
+    cluster.undo.only_deleted = true;
+    cluster.put("namespaces/n", MARK, "");
+    cluster.delete(order[0]);
+    cluster.delete(order[2]);
+    cluster.undo();
+    assert_eq!(cluster.written(), order);
+}
+
+#[test]
+fn pass_over_a_namespace_is_awaited_unless_a_pod_is_terminating() {
+    let mut cluster = Cluster::default();
+    for path in [
+        "namespaces/n",
+        "pods/n/p",
+        "secrets/n/a",
+        "secrets/n/b",
+        "secrets/other/a",
+    ] {
+        cluster.put(path, "", "");
+    }
+    cluster.put("secrets/n/owned", &controlled_by("pods/n/p"), "");
+    cluster.begin_mistake();
+    let namespace = Container::Namespace("n".to_owned());
+    cluster.undo.selection = Some(Selection::Container(Registry::default(), namespace));
+    let is_awaited = || {
+        cluster
+            .undo
+            .deleted_keys(&cluster.memory)
+            .running_pass()
+            .is_some()
+    };
+
+    cluster.delete("secrets/n/a");
+    assert!(!is_awaited(), "the namespace is active");
+    cluster.put("namespaces/n", MARK, "");
+    cluster.delete("secrets/n/owned");
+    cluster.delete("secrets/other/a");
+    assert!(!is_awaited(), "these are no deletions of its controller");
+    cluster.delete("secrets/n/b");
+    assert!(is_awaited());
+    cluster.put("pods/n/p", MARK, "");
+    assert!(!is_awaited());
+    cluster.delete("pods/n/p");
+    assert!(is_awaited());
+    cluster.put("namespaces/n", MARK, r#","status":"content remains""#);
+    assert!(!is_awaited());
+}
+
+#[test]
 fn terminating_pod_keeps_its_mark_and_is_created_once_it_is_gone() {
     let mut cluster = Cluster::default();
     let owned = controlled_by("replicasets/n/r");

@@ -82,8 +82,13 @@ impl Undo {
         replace_pods(memory, plan, told).await
     }
 
-    fn differences(&self, memory: &Memory) -> Vec<Difference> {
-        let data = memory.data.borrow();
+    fn selection(&self) -> Selection {
+        self.selection
+            .clone()
+            .unwrap_or(Selection::Prefix(Vec::new()))
+    }
+
+    pub(crate) fn deleted_keys(&self, memory: &Memory) -> DeletedKeys {
         let target = self.options.target;
         let mistake = Mistake {
             target,
@@ -91,15 +96,20 @@ impl Undo {
             except: self.except.clone(),
         };
         let mut deleted = DeletedKeys::new(self.options.registry.clone(), mistake, file());
-        let all = Selection::Prefix(Vec::new());
-        let selection = self.selection.as_ref().unwrap_or(&all);
-        for change in data
-            .history
-            .iter()
-            .filter(|change| change.kv.mod_revision > target)
-        {
-            deleted.add(selection, change.clone()).unwrap();
+        let selection = self.selection();
+        for change in &memory.data.borrow().history {
+            if change.kv.mod_revision > target {
+                deleted.add(&selection, change.clone()).unwrap();
+            }
         }
+        deleted
+    }
+
+    fn differences(&self, memory: &Memory) -> Vec<Difference> {
+        let data = memory.data.borrow();
+        let target = self.options.target;
+        let mut deleted = self.deleted_keys(memory);
+        let selection = self.selection();
         let old = data.at(target);
         let mistaken = data.at(self.until.unwrap_or(data.revision));
         let keys = BTreeSet::from_iter(data.history.iter().map(|change| change.kv.key.clone()));

@@ -180,6 +180,20 @@ impl<'a> Earlier<'a> {
         self.deleted.is_some() && self.until_revision.is_none()
     }
 
+    /// Reads the deletions up to the present, and returns their [`DeletedKeys::running_pass`].
+    pub(super) async fn running_pass(
+        &mut self,
+        ctx: &Connected,
+        selection: &Selection,
+    ) -> Outcome<Option<i64>> {
+        if !self.can_follow_up() {
+            return Ok(None);
+        }
+        // There are no warnings without a last revision.
+        self.read_deletions(ctx, selection).await?;
+        Ok(self.deleted.as_ref().and_then(DeletedKeys::running_pass))
+    }
+
     /// Limits all further plans to the rest of the deletions of these namespaces and definitions.
     pub(super) fn follow_up(&mut self, containers: Vec<Container>) {
         self.old.follows_writes = true;

@@ -32,7 +32,7 @@ use super::past::header;
 use crate::failure::{Failure, Outcome};
 use crate::terminal::{print_error, show_progress};
 
-/// Time between two looks at a deletion that was stopped, and the number of looks without a new deletion after which it has ended.
+/// Time between two looks at a running deletion, and the number of looks without a new deletion after which it has ended.
 const FOLLOW_UP_INTERVAL: Duration = Duration::from_secs(1);
 const QUIET_FOLLOW_UPS: usize = 5;
 
@@ -101,6 +101,7 @@ async fn run(
     let place = earlier.old.origin().description();
     let heading = format!("Rollback to revision {revision}, from {place}:");
     report.text.line(&heading);
+    wait_for_pass(ctx, &selection, &mut earlier).await?;
     let mut plan = earlier.plan(ctx, &selection, report).await?;
     report.revision = Some(revision);
     report.source = Some(earlier.old.origin().name());
@@ -123,7 +124,7 @@ async fn run(
     }
     confirm(&ctx.flags, "Write these changes?").await?;
     let reversal = Reversal::begin(ctx, &selection, &plan, report).await?;
-    let stopped = std::mem::take(&mut plan.stopped);
+    let stopped = plan.stopped.clone();
     let must_follow_up = !stopped.is_empty() && earlier.can_follow_up();
     let rerun_flags = if is_searched && must_follow_up {
         format!(" with --only-deleted --to-revision {revision}")
@@ -156,6 +157,27 @@ async fn run(
         .line(&format!("Keys rolled back: {}", report.written));
     reversal.show(ctx, &selection, report).await?;
     report.check_complete()
+}
+
+/// Waits while Kubernetes is in the middle of emptying the selected namespace.
+async fn wait_for_pass(
+    ctx: &Connected,
+    selection: &Selection,
+    earlier: &mut Earlier<'_>,
+) -> Outcome {
+    let mut seen = None;
+    let mut quiet_looks = 0;
+    while quiet_looks < QUIET_FOLLOW_UPS
+        && let Some(revision) = earlier.running_pass(ctx, selection).await?
+    {
+        quiet_looks = match seen.replace(revision) == Some(revision) {
+            true => quiet_looks + 1,
+            false => 0,
+        };
+        show_progress("waiting until Kubernetes has finished its pass over the namespace");
+        tokio::time::sleep(FOLLOW_UP_INTERVAL).await;
+    }
+    Ok(())
 }
 
 /// Brings back each object that Kubernetes still deletes after its deletion was stopped, until that has ended. Returns the plans that

@@ -97,7 +97,6 @@ mod token;
 mod double_buffer;
 mod error;
 mod record;
-mod renamed;
 mod role_names;
 mod state;
 
@@ -112,7 +111,6 @@ pub use identity::Identity;
 pub use jwt::{JWT_TTL_MS_DEFAULT, JwtKeys, JwtOptions};
 pub use key_range::KeyRange;
 pub use reader::{AuthReader, PasswordCheck};
-pub use renamed::*;
 pub use root_key::RootKey;
 pub use store::{AuthStore, Options};
 pub use token::{

@@ -176,7 +176,6 @@ mod tree;
 
 mod error;
 mod options;
-mod renamed;
 mod thresholds;
 
 pub mod fuzz;
@@ -204,7 +203,6 @@ pub use paged_file::ScrubStep;
 #[doc(hidden)]
 pub use passes::{Pass, PassProgress, Passes};
 pub use read::ReadTxn;
-pub use renamed::*;
 pub use revision::{Revision, RevisionKey, RevisionRow};
 #[doc(hidden)]
 pub use scan::{Finding, Scanned, Scanner};

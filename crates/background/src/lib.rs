@@ -4,7 +4,6 @@
 //! **This crate is not offered**, and may change with any release.
 
 mod priority;
-mod renamed;
 mod scheduling;
 mod system;
 mod throttle;

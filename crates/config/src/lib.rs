@@ -47,7 +47,6 @@ mod own_variables;
 mod peer_connections;
 mod platform;
 mod redact;
-mod renamed;
 mod resource_limits;
 mod resources;
 mod shadow;
@@ -92,7 +91,6 @@ pub use peer_connections::PeerConnectionOptions;
 #[doc(hidden)]
 pub use platform::{Password, PlatformOptions};
 pub use redact::redact_args;
-pub use renamed::*;
 pub use resource_limits::parse_byte_count;
 #[doc(hidden)]
 pub use resources::Resources;

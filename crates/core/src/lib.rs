@@ -184,7 +184,6 @@ mod raft_conversion;
 mod read_index;
 mod reconfig_check;
 mod redact;
-mod renamed;
 mod rng;
 mod settings;
 mod state_summary;
@@ -290,7 +289,6 @@ pub use quorate_snap::ImageHash;
 pub use quota::{DEFAULT_QUOTA_BYTES, Quota, QuotaUsage, Space, cost, put_cost, txn_cost};
 pub use raft_conversion::CONF_STATE_KEY;
 pub use redact::{delete_text, put_text, range_text, request_text, txn_text};
-pub use renamed::*;
 pub use settings::{Settings, request_timeout_ms};
 #[doc(hidden)]
 pub use state_summary::{StateCapture, StateSummary};

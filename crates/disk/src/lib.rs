@@ -65,7 +65,6 @@ mod read_ahead;
 mod real;
 #[doc(hidden)]
 pub mod removed_file;
-mod renamed;
 #[doc(hidden)]
 pub mod replace;
 mod sim;
@@ -89,7 +88,6 @@ pub use pinned::PinnedDisk;
 #[doc(hidden)]
 pub use read_ahead::ReadAhead;
 pub use real::RealDisk;
-pub use renamed::*;
 #[doc(hidden)]
 pub use sim::FailureEffect;
 pub use sim::{

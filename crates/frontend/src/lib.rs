@@ -23,7 +23,6 @@ mod net;
 mod options;
 #[cfg(feature = "profiler")]
 mod pprof_endpoints;
-mod renamed;
 mod server_budgets;
 mod service_api;
 mod status;

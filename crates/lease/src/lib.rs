@@ -50,7 +50,6 @@ mod error;
 mod expiry_rate;
 mod lessor;
 mod record;
-mod renamed;
 mod slab;
 mod snapshot;
 mod table;

@@ -27,7 +27,6 @@ mod options;
 mod panics;
 mod record;
 mod redact;
-mod renamed;
 mod rotated_files;
 mod rotation;
 mod sampler;

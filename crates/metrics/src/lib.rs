@@ -26,7 +26,6 @@ mod histogram;
 mod placeholders;
 mod process;
 mod reference_page;
-mod renamed;
 mod request_kinds;
 mod text_format;
 

@@ -117,8 +117,6 @@ mod write_set;
 mod event_log;
 mod watch;
 
-mod renamed;
-
 // Signatures contain types of these crates.
 pub use bytes;
 pub use quorate_backend;
@@ -147,7 +145,6 @@ pub use range_cursor::RangeCursor;
 pub use range_filters::RangeFilters;
 pub use range_stream::{RangeChunk, RangeStream, RangeStreamOptions, RangeSummary};
 pub use reader::Reader;
-pub use renamed::*;
 pub use response_limit::{WriteResult, may_read_much};
 pub use restore::KeyIndexBuilder;
 #[doc(hidden)]

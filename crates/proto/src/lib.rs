@@ -35,7 +35,6 @@ mod descriptor_set;
 mod id;
 mod raft_message;
 mod redact;
-mod renamed;
 mod schema;
 #[doc(hidden)]
 pub mod scrub;
@@ -55,7 +54,6 @@ pub use descriptor::{
     MethodDescriptor,
 };
 pub use id::{ClusterId, LeaseId, MemberId};
-pub use renamed::*;
 pub use version::Version;
 
 pub mod authpb {

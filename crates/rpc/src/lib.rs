@@ -104,7 +104,6 @@ mod large_read;
 mod leader_client;
 mod member_metrics;
 mod raft_client;
-mod renamed;
 mod service;
 mod shared_resources;
 mod slow_call_log;
@@ -134,7 +133,6 @@ pub use quorate_frontend::{
 #[doc(hidden)]
 pub use quorate_frontend::{InsightMethod, gateway::ROUTES};
 pub use raft_client::Mailboxes;
-pub use renamed::*;
 #[doc(hidden)]
 pub use service::{ConsoleOptions, Extras, InsightLink, InsightOptions, MemberError, ShadowLink};
 pub use service::{

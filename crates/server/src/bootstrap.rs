@@ -6,7 +6,6 @@ use quorate_disk::Disk;
 pub use quorate_node::bootstrap::{Error, Opened, Options, SnapshotDir, Start};
 
 use crate::recovery;
-pub use crate::renamed::bootstrap::*;
 
 /// Opens a data directory. An empty one starts a new cluster or joins one, as [`Options::start`] says.
 ///

@@ -88,7 +88,6 @@ mod peer_addresses;
 mod ports;
 mod proxies;
 pub mod recovery;
-mod renamed;
 mod run;
 mod serving_thread;
 mod shadow;

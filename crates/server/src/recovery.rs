@@ -7,8 +7,6 @@ use quorate_mvcc::{KeyIndexBuilder, Store};
 
 pub use quorate_node::recovery::{Error, Options};
 
-pub use crate::renamed::recovery::*;
-
 /// Restores all replicated state from a backend.
 ///
 /// The order of the steps is etcd's. Keys need their leases, and no entry is applied before all steps are done.

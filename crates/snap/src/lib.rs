@@ -63,7 +63,6 @@ mod format;
 #[doc(hidden)]
 pub mod fuzz;
 mod image;
-mod renamed;
 mod snapshotter;
 
 // Re-exported because their types appear in public signatures.
@@ -73,5 +72,4 @@ pub use quorate_disk;
 pub use error::{Damage, Error};
 pub use format::{Identity, Snapshot, SnapshotId};
 pub use image::{HashStatus, IMAGE_HASH_BYTES, ImageHash, ImageReader, ImageWriter, Layout};
-pub use renamed::*;
 pub use snapshotter::{Loaded, Quarantined, Snapshotter};

@@ -134,7 +134,6 @@ mod metrics;
 mod outbound;
 mod peer;
 mod peer_state;
-mod renamed;
 mod shared;
 mod stream_writer;
 mod timeout;
@@ -156,7 +155,6 @@ pub use inbound::{
 };
 pub use metrics::{Histogram, PeerMetrics};
 pub use outbound::PeerClient;
-pub use renamed::*;
 pub use traits::{
     BoxFuture, HashKv, OpenedSnapshot, Receiver, Service, SnapshotFile, SnapshotFormat,
     SnapshotSource, SnapshotStore, TimeToLive, Versions,

@@ -157,21 +157,7 @@ pub trait SnapshotSource: Send + Sync + 'static {
     /// # Errors
     ///
     /// Same as [`Self::open`].
-    #[expect(
-        deprecated,
-        reason = "implementations of the former method keep working"
-    )]
     fn open_image_for_quorate(&self, index: u64) -> io::Result<OpenedSnapshot> {
-        self.open_image_for_kindred(index)
-    }
-
-    /// Former name of [`Self::open_image_for_quorate`], which calls it by default.
-    ///
-    /// # Errors
-    ///
-    /// Same as [`Self::open`].
-    #[deprecated(note = "renamed to `open_image_for_quorate`")]
-    fn open_image_for_kindred(&self, index: u64) -> io::Result<OpenedSnapshot> {
         self.open(index, false)
     }
 }

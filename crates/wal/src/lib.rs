@@ -117,7 +117,6 @@ mod options;
 mod reader;
 mod record;
 mod recovery;
-mod renamed;
 mod salvage;
 mod segment;
 mod segment_header;
@@ -134,7 +133,6 @@ pub use options::Options;
 #[doc(hidden)]
 pub use reader::StoredRecord;
 pub use reader::{LastCommitted, LogReader};
-pub use renamed::*;
 #[doc(hidden)]
 pub use salvage::SalvagedLog;
 pub use segment::{PrepareJob, PrepareStep, PreparedSegment};

@@ -7,7 +7,6 @@
 mod authorize;
 mod faults;
 mod model;
-mod renamed;
 mod rules;
 
 use std::path::Path;

@@ -16,7 +16,6 @@ mod model;
 mod open_cost;
 mod record_reads;
 mod relocation;
-mod renamed;
 mod scanner;
 mod support;
 mod tables;

@@ -21,6 +21,5 @@ mod priority_requests;
 mod publishing;
 mod quota;
 mod removal;
-mod renamed;
 mod response_limits;
 mod suspension;

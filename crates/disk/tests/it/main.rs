@@ -6,8 +6,6 @@ mod directory;
 #[cfg(test)]
 mod pinned;
 #[cfg(test)]
-mod renamed;
-#[cfg(test)]
 mod replace;
 #[cfg(test)]
 mod simulated;

@@ -11,7 +11,6 @@
 
 mod faults;
 mod model;
-mod renamed;
 mod rules;
 mod scale;
 

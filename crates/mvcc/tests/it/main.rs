@@ -21,7 +21,6 @@ mod pinned;
 mod put_guard;
 mod quirks;
 mod random;
-mod renamed;
 mod watch_fairness;
 mod watch_faults;
 mod watch_grouping;

@@ -23,7 +23,6 @@ pub(crate) mod moves;
 pub(crate) mod notes;
 pub(crate) mod options;
 pub mod recovery;
-mod renamed;
 mod repairs;
 pub(crate) mod reserve;
 mod restored_wal;

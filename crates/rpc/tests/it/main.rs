@@ -25,7 +25,6 @@ mod maintenance;
 mod member;
 mod pings;
 mod reads;
-mod renamed;
 mod reports;
 mod revocations;
 mod shared_connection;

@@ -6,5 +6,4 @@ mod data_dir_lock;
 mod embed;
 mod features;
 mod join;
-mod renamed;
 mod smoke;

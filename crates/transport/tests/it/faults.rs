@@ -10,7 +10,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_proto::MemberId;
 use quorate_proto::raftpb::{Message, MessageType};
-use quorate_transport::{Config, ImageFile, ImageStore};
+use quorate_transport::{Config, SnapshotFile, SnapshotStore};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
@@ -371,8 +371,8 @@ struct SmallDisk {
 
 struct SmallFile(usize, Arc<AtomicUsize>);
 
-impl ImageStore for SmallDisk {
-    fn create(&self) -> io::Result<Box<dyn ImageFile>> {
+impl SnapshotStore for SmallDisk {
+    fn create(&self) -> io::Result<Box<dyn SnapshotFile>> {
         self.left_behind.fetch_add(1, Ordering::Relaxed);
         Ok(Box::new(SmallFile(
             self.room,
@@ -381,7 +381,7 @@ impl ImageStore for SmallDisk {
     }
 }
 
-impl ImageFile for SmallFile {
+impl SnapshotFile for SmallFile {
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.0 = self
             .0

@@ -11,7 +11,6 @@ mod faults;
 mod member;
 mod messages;
 mod proxy;
-mod renamed;
 mod slow_peers;
 mod snapshot_formats;
 mod statuses;

@@ -12,8 +12,9 @@ use quorate_proto::etcdserverpb::Member;
 use quorate_proto::raftpb::{Entry, Message, MessageType, Snapshot, SnapshotMetadata};
 use quorate_proto::{ClusterId, LeaseId, MemberId};
 use quorate_transport::{
-    BoxFuture, Config, HashKv, ImageDirectory, ImageSource, ImageStore, OpenedImage, Parts,
-    PeerMetrics, Receiver, RejectReason, Service, SnapshotFormat, TimeToLive, Transport, Versions,
+    BoxFuture, Config, HashKv, ImageDirectory, OpenedSnapshot, Parts, PeerMetrics, Receiver,
+    RejectReason, Service, SnapshotFormat, SnapshotSource, SnapshotStore, TimeToLive, Transport,
+    Versions,
 };
 use tokio::runtime::Runtime;
 
@@ -207,8 +208,8 @@ pub(crate) fn image(index: u64, bytes: usize) -> Vec<u8> {
     image
 }
 
-impl ImageSource for FakeImages {
-    fn open(&self, index: u64, to_quorate: bool) -> io::Result<OpenedImage> {
+impl SnapshotSource for FakeImages {
+    fn open(&self, index: u64, to_quorate: bool) -> io::Result<OpenedSnapshot> {
         let _opening = self.opening.lock().unwrap();
         self.opened_for_quorate.lock().unwrap().push(to_quorate);
         let bytes = *self.bytes.lock().unwrap();
@@ -218,14 +219,14 @@ impl ImageSource for FakeImages {
         let claimed = i64::try_from(bytes).unwrap() + *self.missing.lock().unwrap();
         let given = self.given.lock().unwrap().clone();
         let image = io::Cursor::new(given.unwrap_or_else(|| image(index, bytes)));
-        Ok(OpenedImage {
+        Ok(OpenedSnapshot {
             form: SnapshotFormat::Image,
             bytes: Some(u64::try_from(claimed).unwrap()),
             body: Box::new(image),
         })
     }
 
-    fn open_image_for_kindred(&self, index: u64) -> io::Result<OpenedImage> {
+    fn open_image_for_quorate(&self, index: u64) -> io::Result<OpenedSnapshot> {
         self.images_for_quorate.fetch_add(1, Ordering::Relaxed);
         self.open(index, false)
     }
@@ -263,7 +264,7 @@ impl TestMember {
     pub(crate) fn start_with(
         runtime: &Runtime,
         config: Config,
-        store: Option<Arc<dyn ImageStore>>,
+        store: Option<Arc<dyn SnapshotStore>>,
     ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         Self::start_on(runtime, config, listener, store)
@@ -273,7 +274,7 @@ impl TestMember {
         runtime: &Runtime,
         mut config: Config,
         listener: TcpListener,
-        store: Option<Arc<dyn ImageStore>>,
+        store: Option<Arc<dyn SnapshotStore>>,
     ) -> Self {
         let url = format!("http://{}", listener.local_addr().unwrap());
         config.peer_urls = vec![url.clone()];

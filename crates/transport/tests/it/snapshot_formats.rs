@@ -5,15 +5,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 
-use quorate_transport::{ImageFile, ImageStore};
+use quorate_transport::{SnapshotFile, SnapshotStore};
 
 use crate::member::{TestMember, config, link, runtime, snapshot, wait, wait_for_quorate};
 
 /// Image store that rejects all images while the flag is true.
 struct RejectingStore(Arc<AtomicBool>);
 
-impl ImageStore for RejectingStore {
-    fn create(&self) -> io::Result<Box<dyn ImageFile>> {
+impl SnapshotStore for RejectingStore {
+    fn create(&self) -> io::Result<Box<dyn SnapshotFile>> {
         if self.0.load(Ordering::Relaxed) {
             return Err(io::Error::other("a form that is not known"));
         }
@@ -23,7 +23,7 @@ impl ImageStore for RejectingStore {
 
 struct DiscardedImage;
 
-impl ImageFile for DiscardedImage {
+impl SnapshotFile for DiscardedImage {
     fn append(&mut self, _: &[u8]) -> io::Result<()> {
         Ok(())
     }
@@ -86,14 +86,14 @@ struct SlowStore {
 
 struct SlowImage(Sender<()>, Receiver<()>);
 
-impl ImageStore for SlowStore {
-    fn create(&self) -> io::Result<Box<dyn ImageFile>> {
+impl SnapshotStore for SlowStore {
+    fn create(&self) -> io::Result<Box<dyn SnapshotFile>> {
         let (began, may_end) = self.keeping.lock().unwrap().take().unwrap();
         Ok(Box::new(SlowImage(began, may_end)))
     }
 }
 
-impl ImageFile for SlowImage {
+impl SnapshotFile for SlowImage {
     fn append(&mut self, _: &[u8]) -> io::Result<()> {
         Ok(())
     }

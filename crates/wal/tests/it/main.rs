@@ -13,8 +13,6 @@ mod reader;
 #[cfg(test)]
 mod recovery_decisions;
 #[cfg(test)]
-mod renamed;
-#[cfg(test)]
 mod salvage;
 #[cfg(test)]
 mod unreadable_blocks;

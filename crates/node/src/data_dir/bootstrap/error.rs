@@ -9,20 +9,11 @@ use crate::data_dir::recovery;
 
 /// Error of opening a data directory. Nothing in the directory was changed, unless the variant says so.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Error {
     /// A call to the operating system failed.
     Disk {
         /// Failed action, such as "open".
         action: &'static str,
-        /// File or directory.
-        path: PathBuf,
-        /// Error of the system.
-        source: std::io::Error,
-    },
-    /// The directory or a file in it cannot be used. [`Error::Disk`] is returned instead.
-    #[deprecated(note = "match `Error::Disk`")]
-    Io {
         /// File or directory.
         path: PathBuf,
         /// Error of the system.
@@ -129,8 +120,6 @@ impl fmt::Display for Error {
                 path,
                 source,
             } => write!(f, "cannot {action} {}: {source}", path.display()),
-            #[expect(deprecated, reason = "callers may still make it")]
-            Self::Io { path, source } => write!(f, "cannot use {}: {source}", path.display()),
             Self::LogOfOtherHistory(wal_dir) => write!(
                 f,
                 "the WAL in {} has a different lineage than the database; point --wal-dir at the WAL that belongs to this database",

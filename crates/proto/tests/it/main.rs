@@ -1,4 +1,0 @@
-//! Tests of the public API.
-
-#[cfg(test)]
-mod renamed;

@@ -263,8 +263,6 @@ pub use history::{
 };
 pub use ids::{cluster_id, member_id};
 pub use member::Member;
-#[expect(deprecated, reason = "programs for earlier releases use them")]
-pub use member::{Actions, Bounds, Config};
 pub use message_validation::RejectReason;
 pub use metrics::{
     APPLY_BOUNDS, Counter, ExponentialHistogram, FIRST_APPLY_BOUND_NS, FIRST_REQUEST_BOUND_NS,

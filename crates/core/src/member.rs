@@ -32,15 +32,11 @@ mod messages;
 mod output;
 mod peer_reports;
 mod ready;
-mod released;
 mod requests;
 mod snapshots;
 mod start;
 mod submissions;
 mod ticks;
-
-#[expect(deprecated, reason = "programs for earlier releases use them")]
-pub use self::released::{Actions, Bounds, Config};
 
 /// One cluster member. The crate page shows how to drive it.
 pub struct Member {

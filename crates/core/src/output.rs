@@ -94,14 +94,9 @@ impl Output {
     /// Takes the removals out of [`Self::peers`]. Removed members learn of their removal from [`Self::send`], so close
     /// their connections after that.
     pub fn take_removed_peers(&mut self) -> Vec<PeerChange> {
-        take_removals(&mut self.peers)
+        let is_removal = |change: &mut PeerChange| matches!(change, PeerChange::Remove { .. });
+        self.peers.extract_if(.., is_removal).collect()
     }
-}
-
-/// Takes the removals out of `changes`.
-pub(crate) fn take_removals(changes: &mut Vec<PeerChange>) -> Vec<PeerChange> {
-    let is_removal = |change: &mut PeerChange| matches!(change, PeerChange::Remove { .. });
-    changes.extract_if(.., is_removal).collect()
 }
 
 /// Cause of [`Output::fatal`].

@@ -36,12 +36,12 @@ pub(crate) fn call<S: Service>(
         _ => 0,
     };
     if decoded_bytes <= FREE_BYTES {
-        return service.unary_call(method, call, request);
+        return service.unary(method, call, request);
     }
     let service = service.clone();
     let quota = quota.clone();
     UnaryResponse::later(async move {
         let _memory = quota.take_decoded(decoded_bytes * WORK_FACTOR).await?;
-        service.unary_call(method, call, request).wait().await
+        service.unary(method, call, request).wait().await
     })
 }

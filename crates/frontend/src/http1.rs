@@ -443,7 +443,7 @@ mod tests {
     use tokio::io::AsyncReadExt as _;
 
     use super::*;
-    use crate::metadata::Metadata;
+    use crate::call::Call;
     use crate::method::Method;
     use crate::service_api::{LocalBoxFuture, RequestStream, ResponseSink, UnaryResponse};
     use crate::status::Status;
@@ -452,13 +452,13 @@ mod tests {
     struct Late;
 
     impl Service for Late {
-        fn unary(&self, _: Method, _: Metadata, _: Bytes) -> UnaryResponse {
+        fn unary(&self, _: Method, _: Call, _: Bytes) -> UnaryResponse {
             UnaryResponse::Now(Err(Status::STOPPED))
         }
         fn stream(
             &self,
             _: Method,
-            _: Metadata,
+            _: Call,
             _: RequestStream,
             _: ResponseSink,
         ) -> LocalBoxFuture<Result<(), Status>> {

@@ -27,10 +27,6 @@ impl std::fmt::Debug for HttpRoute {
     }
 }
 
-/// The v2 API of one connection thread.
-#[derive(Clone, Debug)]
-pub struct V2Api(#[doc(hidden)] pub HttpRoute);
-
 /// Implementation of an [`HttpRoute`]. The API server checks the host, answers `OPTIONS`, and adds the CORS header fields.
 pub trait RouteHandler {
     /// Returns true if a request with this path, which is still percent-encoded, is for this route.

@@ -16,7 +16,6 @@ mod decoded_requests;
 mod dismissals;
 mod gzip;
 mod http2;
-mod lent_call;
 mod method;
 mod metrics_listener;
 mod net;
@@ -76,7 +75,7 @@ pub use api_server::{ApiServer, ConnectionThread, Stop, THREADS_MAX};
 pub use call::Call;
 pub use client_http::HttpOptions;
 pub use connection_info::Traffic;
-pub use http_route::{HttpRoute, V2Api};
+pub use http_route::HttpRoute;
 pub use message::Message;
 pub use metadata::{ClientApiVersion, Metadata};
 #[doc(hidden)]

@@ -14,9 +14,9 @@ use tokio::task::LocalSet;
 
 use crate::Clock;
 use crate::api_server::Stop;
+use crate::call::Call;
 use crate::close_log::{ClientLog, CloseLog};
 use crate::http1;
-use crate::metadata::Metadata;
 use crate::method::Method;
 use crate::redirect::redirect;
 use crate::service_api::{
@@ -203,14 +203,14 @@ async fn accept<S: Service>(listener: Listener, service: Rc<S>, open: Rc<OpenCon
 struct MetricsOnly<S>(S);
 
 impl<S: Service> Service for MetricsOnly<S> {
-    fn unary(&self, _: Method, _: Metadata, _: Bytes) -> UnaryResponse {
+    fn unary(&self, _: Method, _: Call, _: Bytes) -> UnaryResponse {
         UnaryResponse::Now(Err(Status::STOPPED))
     }
 
     fn stream(
         &self,
         _: Method,
-        _: Metadata,
+        _: Call,
         _: RequestStream,
         _: ResponseSink,
     ) -> LocalBoxFuture<Result<(), Status>> {
@@ -260,13 +260,13 @@ mod tests {
     struct Echo;
 
     impl Service for Echo {
-        fn unary(&self, _: Method, _: Metadata, _: Bytes) -> UnaryResponse {
+        fn unary(&self, _: Method, _: Call, _: Bytes) -> UnaryResponse {
             UnaryResponse::Now(Err(Status::STOPPED))
         }
         fn stream(
             &self,
             _: Method,
-            _: Metadata,
+            _: Call,
             _: RequestStream,
             _: ResponseSink,
         ) -> LocalBoxFuture<Result<(), Status>> {

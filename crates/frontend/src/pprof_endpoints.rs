@@ -9,8 +9,7 @@ use quorate_profile::{Profile, cpu_profile, heap_profile, thread_profile};
 use tokio::sync::{Semaphore, oneshot, watch};
 
 use crate::call::Call;
-use crate::http_route::{HttpRoute, V2Api};
-use crate::metadata::Metadata;
+use crate::http_route::HttpRoute;
 use crate::method::Method;
 use crate::redirect::redirect_to;
 use crate::service_api::{
@@ -80,33 +79,18 @@ impl<S> ProfiledService<S> {
 
 impl<S: Service> Service for ProfiledService<S> {
     #[inline]
-    fn unary(&self, method: Method, metadata: Metadata, body: Bytes) -> UnaryResponse {
-        self.inner.unary(method, metadata, body)
+    fn unary(&self, method: Method, call: Call, body: Bytes) -> UnaryResponse {
+        self.inner.unary(method, call, body)
     }
 
     fn stream(
-        &self,
-        method: Method,
-        metadata: Metadata,
-        inbound: RequestStream,
-        outbound: ResponseSink,
-    ) -> LocalBoxFuture<Result<(), Status>> {
-        self.inner.stream(method, metadata, inbound, outbound)
-    }
-
-    #[inline]
-    fn unary_call(&self, method: Method, call: Call, body: Bytes) -> UnaryResponse {
-        self.inner.unary_call(method, call, body)
-    }
-
-    fn stream_call(
         &self,
         method: Method,
         call: Call,
         inbound: RequestStream,
         outbound: ResponseSink,
     ) -> LocalBoxFuture<Result<(), Status>> {
-        self.inner.stream_call(method, call, inbound, outbound)
+        self.inner.stream(method, call, inbound, outbound)
     }
 
     /// Serves the paths under `/debug/pprof/` if profiles are enabled, and passes all others to the inner service.
@@ -150,10 +134,6 @@ impl<S: Service> Service for ProfiledService<S> {
 
     fn http_routes(&self) -> &[HttpRoute] {
         self.inner.http_routes()
-    }
-
-    fn v2_api(&self) -> Option<&V2Api> {
-        self.inner.v2_api()
     }
 
     fn load_shedder(&self) -> Option<LoadShedder> {

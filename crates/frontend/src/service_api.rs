@@ -11,11 +11,9 @@ use bytes::Bytes;
 
 use crate::call::Call;
 use crate::gateway::{JsonRequests, PendingResponses};
-use crate::http_route::{HttpRoute, V2Api};
+use crate::http_route::HttpRoute;
 use crate::http2::{MessageStream, ResponseWriter};
-use crate::lent_call;
 use crate::message::Message;
-use crate::metadata::Metadata;
 use crate::method::Method;
 use crate::send_buffer::ByteBudget;
 use crate::shedder::LoadShedder;
@@ -91,37 +89,18 @@ pub struct HttpResponse {
 }
 
 /// Handler of the calls that one connection thread receives.
-///
-/// The API server calls [`Service::unary_call`] and [`Service::stream_call`]. By default, these pass the call's metadata to
-/// [`Service::unary`] and [`Service::stream`].
 pub trait Service: 'static {
     /// Answers a unary call.
-    fn unary(&self, method: Method, metadata: Metadata, body: Bytes) -> UnaryResponse;
+    fn unary(&self, method: Method, call: Call, body: Bytes) -> UnaryResponse;
 
     /// Serves a streaming call until it ends. The future is dropped if the caller goes away first.
     fn stream(
         &self,
         method: Method,
-        metadata: Metadata,
-        inbound: RequestStream,
-        outbound: ResponseSink,
-    ) -> LocalBoxFuture<Result<(), Status>>;
-
-    /// Answers a unary call, with its whole context. A service that wraps another one should pass the call on.
-    fn unary_call(&self, method: Method, call: Call, body: Bytes) -> UnaryResponse {
-        lent_call::unary(self, method, call, body)
-    }
-
-    /// Serves a streaming call, with its whole context. A service that wraps another one should pass the call on.
-    fn stream_call(
-        &self,
-        method: Method,
         call: Call,
         inbound: RequestStream,
         outbound: ResponseSink,
-    ) -> LocalBoxFuture<Result<(), Status>> {
-        lent_call::stream(self, method, call, inbound, outbound)
-    }
+    ) -> LocalBoxFuture<Result<(), Status>>;
 
     /// Answers an HTTP request that is not for gRPC, the JSON gateway or a route, such as one for health or metrics.
     fn http(&self, request: HttpRequest) -> LocalBoxFuture<HttpResponse>;
@@ -129,13 +108,7 @@ pub trait Service: 'static {
     /// Returns the routes, such as the v2 API. The first one that serves the path of an HTTP request gets it. A service that wraps
     /// another one must return that one's.
     fn http_routes(&self) -> &[HttpRoute] {
-        self.v2_api().map_or(&[], |v2| std::slice::from_ref(&v2.0))
-    }
-
-    /// Former way to return the route of the v2 API.
-    #[doc(hidden)]
-    fn v2_api(&self) -> Option<&V2Api> {
-        None
+        &[]
     }
 
     /// Returns a shedder during an overload. It refuses writes before they become calls, so this service never gets those. A

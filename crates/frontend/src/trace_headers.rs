@@ -1,12 +1,9 @@
 //! The trace context of a gRPC call, on its way from the connection to a service that traces it.
-//!
-//! It is no part of [`Metadata`](crate::Metadata), because programs create that with all of its fields.
 use bytes::Bytes;
 use quorate_http2::RequestHead;
 
 /// Fields of the W3C Trace Context, as the client has sent them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TraceHeaders {
     /// Value of `traceparent`.
     pub parent: Bytes,

@@ -16,9 +16,8 @@ use quorate_trace::{Span, Tracer};
 use self::request_span::RequestSpan;
 pub(crate) use self::stream_spans::StreamSpans;
 use crate::call::Call;
-use crate::http_route::{HttpRoute, V2Api};
+use crate::http_route::HttpRoute;
 use crate::message::Message;
-use crate::metadata::Metadata;
 use crate::method::Method;
 use crate::service_api::{
     HttpRequest, HttpResponse, LocalBoxFuture, RequestStream, ResponseSink, Service, UnaryResponse,
@@ -82,34 +81,20 @@ impl<S> TracedService<S> {
 }
 
 impl<S: Service> Service for TracedService<S> {
-    fn unary(&self, method: Method, metadata: Metadata, body: Bytes) -> UnaryResponse {
-        self.unary_call(method, Call::resume(metadata), body)
-    }
-
-    fn stream(
-        &self,
-        method: Method,
-        metadata: Metadata,
-        inbound: RequestStream,
-        outbound: ResponseSink,
-    ) -> LocalBoxFuture<Result<(), Status>> {
-        self.stream_call(method, Call::resume(metadata), inbound, outbound)
-    }
-
     /// Passes a unary call to the inner service. A sampled call gets a server span, and inside it a span for the
     /// request.
     #[inline]
-    fn unary_call(&self, method: Method, mut call: Call, body: Bytes) -> UnaryResponse {
+    fn unary(&self, method: Method, mut call: Call, body: Bytes) -> UnaryResponse {
         let Some(span) = self.start_span(method, &mut call) else {
-            return self.inner.unary_call(method, call, body);
+            return self.inner.unary(method, call, body);
         };
         let request = RequestSpan::start(&span.0, method, &body);
-        trace_unary(span, request, self.inner.unary_call(method, call, body))
+        trace_unary(span, request, self.inner.unary(method, call, body))
     }
 
     /// Passes a streaming call to the inner service. For a sampled call, both directions of the stream also report
     /// their messages to the spans, and the result becomes the status of the server span.
-    fn stream_call(
+    fn stream(
         &self,
         method: Method,
         mut call: Call,
@@ -117,12 +102,12 @@ impl<S: Service> Service for TracedService<S> {
         mut outbound: ResponseSink,
     ) -> LocalBoxFuture<Result<(), Status>> {
         let Some(span) = self.start_span(method, &mut call) else {
-            return self.inner.stream_call(method, call, inbound, outbound);
+            return self.inner.stream(method, call, inbound, outbound);
         };
         let spans = Rc::new(RefCell::new(StreamSpans::new(span, method)));
         inbound.set_spans(spans.clone());
         outbound.set_spans(spans.clone());
-        let served = self.inner.stream_call(method, call, inbound, outbound);
+        let served = self.inner.stream(method, call, inbound, outbound);
         Box::pin(async move {
             let end = served.await;
             spans.borrow_mut().call.set_status(end.as_ref().err());
@@ -136,10 +121,6 @@ impl<S: Service> Service for TracedService<S> {
 
     fn http_routes(&self) -> &[HttpRoute] {
         self.inner.http_routes()
-    }
-
-    fn v2_api(&self) -> Option<&V2Api> {
-        self.inner.v2_api()
     }
 
     fn load_shedder(&self) -> Option<LoadShedder> {

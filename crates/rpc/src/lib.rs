@@ -59,7 +59,7 @@
 //!
 //! use quorate_rpc::bytes::Bytes;
 //! use quorate_rpc::{
-//!     ApiServer, Clock, HttpRequest, HttpResponse, LocalBoxFuture, Metadata, Method, Options, Registry, RequestStream,
+//!     ApiServer, Call, Clock, HttpRequest, HttpResponse, LocalBoxFuture, Method, Options, Registry, RequestStream,
 //!     ResponseSink, Service, Status, UnaryResponse,
 //! };
 //!
@@ -67,10 +67,10 @@
 //! struct Closed;
 //!
 //! impl Service for Closed {
-//!     fn unary(&self, _: Method, _: Metadata, _: Bytes) -> UnaryResponse {
+//!     fn unary(&self, _: Method, _: Call, _: Bytes) -> UnaryResponse {
 //!         UnaryResponse::Now(Err(Status::STOPPED))
 //!     }
-//!     fn stream(&self, _: Method, _: Metadata, _: RequestStream, _: ResponseSink) -> LocalBoxFuture<Result<(), Status>> {
+//!     fn stream(&self, _: Method, _: Call, _: RequestStream, _: ResponseSink) -> LocalBoxFuture<Result<(), Status>> {
 //!         Box::pin(async { Err(Status::STOPPED) })
 //!     }
 //!     fn http(&self, _: HttpRequest) -> LocalBoxFuture<HttpResponse> {
@@ -128,7 +128,7 @@ pub use quorate_frontend::{
     HttpResponse, HttpRoute, LoadShedder, LocalBoxFuture, MaintenanceMetrics, Message, Metadata,
     Method, MethodKind, MethodLookup, MetricKind, MetricsListener, MetricsOptions, Options,
     Registry, Report, Reporter, RequestStream, ResponseSink, STREAMS_MAX, Service, Status, Stop,
-    THREADS_MAX, TextEncoder, ThreadMetrics, TraceHeaders, Traffic, UnaryResponse, V2Api, fuzz,
+    THREADS_MAX, TextEncoder, ThreadMetrics, TraceHeaders, Traffic, UnaryResponse, fuzz,
 };
 #[doc(hidden)]
 pub use quorate_frontend::{InsightMethod, gateway::ROUTES};

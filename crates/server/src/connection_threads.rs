@@ -47,7 +47,7 @@ pub(crate) struct ServiceParts {
 impl ServiceParts {
     /// Creates the services of the thread with index `thread`. Must be called on that thread.
     pub(crate) fn services(self, thread: usize, options: ServiceOptions) -> Services {
-        Services::with_extras(
+        Services::new(
             thread,
             self.handles,
             self.mailboxes,

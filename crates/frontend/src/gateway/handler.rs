@@ -208,7 +208,7 @@ impl<S: Service> Gateway<S> {
             let max_bytes = self.thread.options.stream_unsent_max_bytes;
             let sink = ResponseSink::for_gateway(responses, unsent, max_bytes);
             let requests = RequestStream::for_gateway(requests);
-            return self.service.stream_call(method, call, requests, sink);
+            return self.service.stream(method, call, requests, sink);
         }
         let service = self.service.clone();
         let record = record.clone();

@@ -490,7 +490,7 @@ mod tests {
     use super::super::connection_handle::{CLOSE_MS, MemoryPressure};
     use super::*;
     use crate::Clock;
-    use crate::metadata::Metadata;
+    use crate::call::Call;
     use crate::method::Method;
     use crate::options::Options;
     use crate::service_api::{
@@ -502,14 +502,14 @@ mod tests {
     struct Unused;
 
     impl Service for Unused {
-        fn unary(&self, _: Method, _: Metadata, _: Bytes) -> UnaryResponse {
+        fn unary(&self, _: Method, _: Call, _: Bytes) -> UnaryResponse {
             panic!("no request was sent")
         }
 
         fn stream(
             &self,
             _: Method,
-            _: Metadata,
+            _: Call,
             _: RequestStream,
             _: ResponseSink,
         ) -> LocalBoxFuture<Result<(), Status>> {

@@ -27,23 +27,9 @@ pub(super) struct Proxy {
 }
 
 impl Service for Proxy {
-    fn unary(&self, method: Method, metadata: Metadata, body: Bytes) -> UnaryResponse {
-        self.unary_call(method, Call::resume(metadata), body)
-    }
-
-    fn stream(
-        &self,
-        method: Method,
-        metadata: Metadata,
-        inbound: RequestStream,
-        outbound: ResponseSink,
-    ) -> LocalBoxFuture<Result<(), Status>> {
-        self.stream_call(method, Call::resume(metadata), inbound, outbound)
-    }
-
     /// Answers a unary call, and logs it if that is enabled. Rejects calls of Quorate's own services, which are not
     /// forwarded.
-    fn unary_call(&self, method: Method, call: Call, body: Bytes) -> UnaryResponse {
+    fn unary(&self, method: Method, call: Call, body: Bytes) -> UnaryResponse {
         if call.insight.is_some() {
             return UnaryResponse::Now(Err(Status::new(
                 Code::Unimplemented,
@@ -61,7 +47,7 @@ impl Service for Proxy {
 
     /// Serves a watch stream from the proxy's hub, and forwards any other stream to a member. Logs the call if that is
     /// enabled.
-    fn stream_call(
+    fn stream(
         &self,
         method: Method,
         call: Call,

@@ -46,8 +46,8 @@ use bytes::Bytes;
 use quorate_core::Handles;
 use quorate_frontend::{
     Call, ClientApiVersion, Clock, HttpRequest, HttpResponse, HttpRoute, InsightMethod,
-    LoadShedder, LocalBoxFuture, Metadata, Method, Registry, RequestStream, ResponseSink, Service,
-    Status, UnaryResponse, V2Api,
+    LoadShedder, LocalBoxFuture, Method, Registry, RequestStream, ResponseSink, Service, Status,
+    UnaryResponse,
 };
 
 use self::context::Context;
@@ -58,7 +58,6 @@ use crate::raft_client::Mailboxes;
 pub struct Services {
     context: Rc<Context>,
     routes: Vec<HttpRoute>,
-    v2: Option<V2Api>,
 }
 
 /// The features of the services that etcd lacks. Each is off if it is `None`.
@@ -83,32 +82,11 @@ impl std::fmt::Debug for Services {
 
 impl Services {
     /// Creates the services of the connection thread with index `thread`. Must be called inside
-    /// [`ConnectionThread::run`](crate::ConnectionThread::run), since it spawns the tasks of the raft client and
+    /// [`ConnectionThread::run`](quorate_frontend::ConnectionThread::run), since it spawns the tasks of the raft client and
     /// the watch driver.
     ///
     /// The services with clones of one `mailboxes` are those of one member. They share its limits, locks and threads.
     pub fn new(
-        thread: usize,
-        handles: Handles,
-        mailboxes: Mailboxes,
-        registry: std::sync::Arc<Registry>,
-        clock: Clock,
-        options: ServiceOptions,
-    ) -> Self {
-        Self::with_extras(
-            thread,
-            handles,
-            mailboxes,
-            registry,
-            clock,
-            options,
-            &Extras::default(),
-        )
-    }
-
-    /// Does the same as [`Services::new`], and serves the extras too.
-    #[doc(hidden)]
-    pub fn with_extras(
         thread: usize,
         handles: Handles,
         mailboxes: Mailboxes,
@@ -128,15 +106,11 @@ impl Services {
         Self {
             context,
             routes: Vec::from_iter(console),
-            v2: None,
         }
     }
 
     /// Sets whether a gRPC call without a token acts as the user with the common name of the client's verified
     /// certificate (`client-cert-auth`). By default it does not.
-    ///
-    /// A [`Service`] that wraps these services must pass the [`Call`] on, or call [`Service::unary`] and [`Service::stream`]
-    /// before its own methods return. A later call of these has no certificate.
     #[must_use]
     pub fn with_client_cert_auth(self, is_enabled: bool) -> Self {
         self.context.has_client_cert_auth.set(is_enabled);
@@ -146,9 +120,7 @@ impl Services {
     /// Serves the v2 API too. Must be called where [`Services::new`] is, since it spawns tasks.
     #[must_use]
     pub fn with_v2(mut self, options: &V2Options) -> Self {
-        let route = v2::start(&self.context, options);
-        self.routes.push(route.clone());
-        self.v2 = Some(V2Api(route));
+        self.routes.push(v2::start(&self.context, options));
         self
     }
 
@@ -316,27 +288,13 @@ fn is_for_learners(method: Method, body: &Bytes) -> bool {
 }
 
 impl Service for Services {
-    fn unary(&self, method: Method, metadata: Metadata, body: Bytes) -> UnaryResponse {
-        self.unary_call(method, Call::resume(metadata), body)
-    }
-
-    fn stream(
-        &self,
-        method: Method,
-        metadata: Metadata,
-        inbound: RequestStream,
-        outbound: ResponseSink,
-    ) -> LocalBoxFuture<Result<(), Status>> {
-        self.stream_call(method, Call::resume(metadata), inbound, outbound)
-    }
-
-    fn unary_call(&self, method: Method, call: Call, body: Bytes) -> UnaryResponse {
+    fn unary(&self, method: Method, call: Call, body: Bytes) -> UnaryResponse {
         insight::observe_unary(&self.context, method, call, body)
     }
 
     /// Admits a stream and runs its handler. An endless stream ends when the member stops or loses its files. If the client
     /// requires a leader, the stream also ends once there has been none for several election timeouts.
-    fn stream_call(
+    fn stream(
         &self,
         method: Method,
         mut call: Call,
@@ -370,10 +328,6 @@ impl Service for Services {
 
     fn http_routes(&self) -> &[HttpRoute] {
         &self.routes
-    }
-
-    fn v2_api(&self) -> Option<&V2Api> {
-        self.v2.as_ref()
     }
 
     fn load_shedder(&self) -> Option<LoadShedder> {

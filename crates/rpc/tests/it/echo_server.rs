@@ -13,7 +13,7 @@ use http::{HeaderMap, Request, Response};
 use prost::Message as _;
 use quorate_proto::etcdserverpb::PutRequest;
 use quorate_rpc::{
-    ApiServer, Clock, HttpOptions, HttpRequest, HttpResponse, LocalBoxFuture, Message, Metadata,
+    ApiServer, Call, Clock, HttpOptions, HttpRequest, HttpResponse, LocalBoxFuture, Message,
     Method, Options, Registry, RequestStream, ResponseSink, Service, Status, Stop, UnaryResponse,
 };
 
@@ -67,10 +67,10 @@ fn value(bytes: Bytes) -> Message {
 }
 
 impl Service for Echo {
-    fn unary(&self, method: Method, metadata: Metadata, body: Bytes) -> UnaryResponse {
+    fn unary(&self, method: Method, call: Call, body: Bytes) -> UnaryResponse {
         self.seen.unary.fetch_add(1, Ordering::SeqCst);
         match method {
-            Method::KvRange if metadata.token.as_deref() == Some("bad") => {
+            Method::KvRange if call.metadata.token.as_deref() == Some("bad") => {
                 UnaryResponse::Now(Err(Status::INVALID_AUTH_TOKEN))
             }
             Method::KvRange => UnaryResponse::Now(Ok(value(body))),
@@ -112,7 +112,7 @@ impl Service for Echo {
     fn stream(
         &self,
         method: Method,
-        _metadata: Metadata,
+        _: Call,
         mut inbound: RequestStream,
         outbound: ResponseSink,
     ) -> LocalBoxFuture<Result<(), Status>> {

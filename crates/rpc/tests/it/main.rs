@@ -35,4 +35,3 @@ mod v2;
 mod waiting_calls;
 mod watch;
 mod websocket;
-mod wrapper;

@@ -21,6 +21,7 @@ use quorate_net::{Listener, SocketOptions, TlsAcceptor};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::{ConfChange, ConfState};
 use quorate_proto::{ClusterId, MemberId};
+use quorate_rpc::Extras;
 use quorate_rpc::{
     ApiServer, Clock, HttpOptions, Mailboxes, MetricsOptions, Options, Registry, Report,
     ServiceOptions, Services, Stop, Traffic, V2Options, member_source,
@@ -28,7 +29,6 @@ use quorate_rpc::{
 use quorate_wal::{Batch, Entry, HardState, Identity, Wal};
 
 use crate::echo_server::{call, connect, framed, post, status_in};
-use crate::wrapper::Forwarding;
 
 /// ID of the member.
 pub(crate) const MEMBER: u64 = 0x11;
@@ -296,8 +296,6 @@ pub(crate) struct Setup {
     pub(crate) tls: Option<TlsAcceptor>,
     pub(crate) has_client_cert_auth: bool,
     pub(crate) v2: Option<V2Options>,
-    /// True if the services are behind a [`Forwarding`] wrapper.
-    pub(crate) is_wrapped: bool,
     /// Version of the member, if it is not the real one.
     pub(crate) version: Option<&'static str>,
     /// Separate disk for a database without caches, which only the test flushes.
@@ -416,20 +414,23 @@ impl TestMember {
                 ..setup.service.clone()
             };
             let v2 = setup.v2.clone();
-            let is_wrapped = setup.is_wrapped;
             threads.push(spawn(move || {
                 quorate_backend::forbid_file_reads();
                 let index = worker.index();
                 let services = || {
-                    let services =
-                        Services::new(index, handles, mailboxes, registry, clock, service)
-                            .with_client_cert_auth(has_client_cert_auth);
+                    let services = Services::new(
+                        index,
+                        handles,
+                        mailboxes,
+                        registry,
+                        clock,
+                        service,
+                        &Extras::default(),
+                    )
+                    .with_client_cert_auth(has_client_cert_auth);
                     v2.iter().fold(services, Services::with_v2)
                 };
-                match is_wrapped {
-                    true => worker.run(|| Forwarding(services())).unwrap(),
-                    false => worker.run(services).unwrap(),
-                }
+                worker.run(services).unwrap();
             }));
         }
         Self {

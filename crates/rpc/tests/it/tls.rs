@@ -6,10 +6,15 @@ use bytes::Bytes;
 use h2::client::SendRequest;
 use quorate_net::quorate_tls::{ClientTls, ServerTls, TlsOptions};
 use quorate_net::{Socket, Stream, TlsAcceptor};
+use quorate_rpc::V2Options;
 use rcgen::DnType;
 use tempfile::TempDir;
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
+
+use crate::auth::enable;
+use crate::echo_server::{call, run, unary};
+use crate::member::{Setup, TestMember};
 
 /// Runtime for the handshakes of all members.
 static HANDSHAKES: LazyLock<Handle> = LazyLock::new(|| {
@@ -48,11 +53,12 @@ impl Authority {
             }
         });
         let files = files.unwrap();
-        let mut options = TlsOptions::default();
-        options.cert_file = Some(files.own.cert);
-        options.key_file = Some(files.own.key);
-        options.trusted_ca_file = Some(files.authority);
-        options
+        TlsOptions {
+            cert_file: Some(files.own.cert),
+            key_file: Some(files.own.key),
+            trusted_ca_file: Some(files.authority),
+            ..TlsOptions::default()
+        }
     }
 
     /// Returns the TLS of a member, which demands certificates. Its own has the name `root`, which no call may get.
@@ -82,4 +88,41 @@ impl Authority {
         tokio::task::spawn_local(connection);
         client
     }
+}
+
+#[test]
+fn services_know_each_caller_by_its_certificate_and_serve_v2() {
+    const PERMISSION_DENIED: u8 = 7;
+    const NO_USER: u8 = 3;
+    let authority = Authority::new();
+    let member = TestMember::with_setup(&Setup {
+        tls: Some(authority.acceptor()),
+        has_client_cert_auth: true,
+        v2: Some(V2Options::new("m", "/v2store", || 1, Vec::new)),
+        ..Setup::default()
+    });
+    run(async {
+        let plain = member.client().await;
+        let alice = authority.connect(member.addr, "alice").await;
+        let members = http::Request::get("https://test/v2/members");
+        let members = call(&alice, members.body(()).unwrap(), None).await;
+        assert_eq!(members.unwrap().head.status(), 200);
+
+        enable(&plain).await;
+        let read_a = &b"\x0a\x01a"[..];
+        let read_b = &b"\x0a\x01b"[..];
+        for path in ["/etcdserverpb.KV/Range", "/etcdserverpb.KV/RangeStream"] {
+            for (client, request, code) in [
+                (&alice, read_a, 0),
+                (&alice, read_b, PERMISSION_DENIED),
+                (plain.http(), read_a, NO_USER),
+            ] {
+                assert_eq!(
+                    unary(client, path, request).await.status().0,
+                    code,
+                    "{path}"
+                );
+            }
+        }
+    });
 }

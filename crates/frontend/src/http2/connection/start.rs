@@ -107,7 +107,7 @@ impl<S: Service, T> Connection<S, T> {
             thread.options.stream_unsent_max_bytes,
         );
         let inbound = RequestStream::new(inbound);
-        let handler = self.service.stream_call(method, call, inbound, outbound);
+        let handler = self.service.stream(method, call, inbound, outbound);
         let stream = Stream::new(context, method, response, handler);
         self.calls.push(RunningCall::Stream(Box::new(stream)));
     }

@@ -8,13 +8,13 @@
 use bytes::Bytes;
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use prost::Message as _;
+use quorate_frontend::Message;
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{
     InternalRaftRequest, PutRequest, PutResponse, RangeResponse, RequestHeader, RequestOp,
     ResponseHeader, TxnRequest, WatchResponse,
 };
 use quorate_proto::mvccpb::{Event, KeyValue};
-use quorate_rpc::Message;
 
 /// The allocator that the server uses.
 #[global_allocator]

@@ -2,7 +2,7 @@
 use quorate_core::Handles;
 use quorate_metrics::open_file_limit;
 
-use crate::Registry;
+use quorate_frontend::Registry;
 
 /// Adds the variables of `/debug/vars`. Source: etcd v3.7.1 server/etcdserver/raft.go, metrics.go; Go's expvar.
 pub fn add_debug_vars(registry: &mut Registry, handles: Handles, command_line: Vec<String>) {

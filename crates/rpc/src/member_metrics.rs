@@ -4,7 +4,7 @@ use quorate_metrics::{HistogramSnapshot, TextEncoder};
 
 use crate::alarm_text::alarm_name;
 
-/// Creates a source for [`Registry::add_source`](crate::Registry::add_source) from a member's handles.
+/// Creates a source for [`Registry::add_source`](quorate_frontend::Registry::add_source) from a member's handles.
 ///
 /// `server_version` is the reported version, as `X.Y.Z`.
 pub fn member_source(

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_go_std::GoDuration;
 use quorate_log::{Level, Record};
 
-use crate::{HealthReport, Report};
+use quorate_frontend::{HealthReport, Report};
 
 /// Returns the log line for a slow call, refused writes or a health check; `None` for any other report. Source: etcd
 /// v3.7.1 server/etcdserver/txn/util.go, v3rpc/interceptor.go.

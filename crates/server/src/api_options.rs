@@ -5,9 +5,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_auth::AuthReader;
 use quorate_core::{backend_path, request_timeout_ms};
+use quorate_frontend::HttpOptions;
 use quorate_net::ms;
 use quorate_node::{log_defragment_finished, log_defragment_started};
-use quorate_rpc::{DefragmentEvent, DefragmentLog, HttpOptions, ServiceOptions};
+use quorate_rpc::{DefragmentEvent, DefragmentLog, ServiceOptions};
 
 use crate::config::{Config, Gate, MemoryBudgets};
 use crate::connection_limits::ConnectionLimits;
@@ -17,9 +18,9 @@ pub(crate) fn api_server_options(
     config: &Config,
     budgets: &MemoryBudgets,
     threads: usize,
-) -> quorate_rpc::Options {
-    let defaults = quorate_rpc::Options::default();
-    quorate_rpc::Options {
+) -> quorate_frontend::Options {
+    let defaults = quorate_frontend::Options::default();
+    quorate_frontend::Options {
         threads,
         max_request_bytes: config.max_request_bytes,
         max_concurrent_streams: config.max_concurrent_streams,

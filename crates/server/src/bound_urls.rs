@@ -1,8 +1,8 @@
 //! URLs of an embedded member, with the ports that its listeners have got.
 use std::net::{Ipv4Addr, SocketAddr};
 
+use quorate_frontend::Traffic;
 use quorate_net::Listener;
-use quorate_rpc::Traffic;
 
 use crate::config::{Config, Url};
 use crate::listen::Listeners;

@@ -63,7 +63,7 @@ impl ConnectionLimits {
             (peers + metrics + DESCRIPTORS_PER_THREAD * threads).saturating_sub(from_reserve);
         let clients = free.saturating_sub(used_by_others).max(free / 3);
         let at_least_one = |count: u64| usize::try_from(count).unwrap_or(usize::MAX).max(1);
-        let clients_max = quorate_rpc::Options::default().max_connections;
+        let clients_max = quorate_frontend::Options::default().max_connections;
         Self {
             clients: at_least_one(clients).min(clients_max),
             peers: at_least_one(peers),

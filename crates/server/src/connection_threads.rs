@@ -5,11 +5,12 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use quorate_core::Handles;
+use quorate_frontend::{ApiServer, Clock, Registry, Stop, Traffic};
 use quorate_net::Listener;
 use quorate_node::TurnLog;
 use quorate_rpc::{
-    ApiServer, Clock, Extras, LeaderClient, LeaderLink, Mailboxes, Registry, ServiceOptions,
-    ServiceThreads, Services, Stop, Traffic, V2Options,
+    Extras, LeaderClient, LeaderLink, Mailboxes, ServiceOptions, ServiceThreads, Services,
+    V2Options,
 };
 
 use crate::api_options::{api_server_options, http_options, service_options};

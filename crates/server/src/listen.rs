@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use quorate_credentials::tls::Acceptors;
+use quorate_frontend::Traffic;
 use quorate_net::{Listener, SocketOptions, TlsAcceptor};
-use quorate_rpc::Traffic;
 
 use crate::bound_urls::has_port_0;
 use crate::config::{Config, TlsConfig, Url};

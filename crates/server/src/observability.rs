@@ -1,7 +1,7 @@
 //! Starts the profiles, and adds them and the traces to the services of the connection threads.
 use std::env;
 
-use quorate_rpc::Service;
+use quorate_frontend::Service;
 
 use crate::config::{Config, redact_args};
 use crate::traces::{self, Tracer};
@@ -50,7 +50,7 @@ impl Instrumentation {
     pub(crate) fn wrap(self, service: impl Service) -> impl Service {
         let service = traces::wrap(service, self.tracer, &self.address);
         #[cfg(feature = "profiler")]
-        let service = quorate_rpc::ProfiledService::new(service, self.command_line)
+        let service = quorate_frontend::ProfiledService::new(service, self.command_line)
             .with_memory_release(|| collect_memory(true));
         service
     }

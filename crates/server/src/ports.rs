@@ -3,9 +3,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use quorate_credentials::tls::{self, Acceptors};
+use quorate_frontend::Traffic;
 use quorate_net::{Listener, RuntimeThread};
 use quorate_node::start::{self, Plan};
-use quorate_rpc::Traffic;
 use quorate_transport::serve_probes;
 
 use crate::config::Config;

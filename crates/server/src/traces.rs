@@ -1,7 +1,7 @@
 //! Starts the export of traces.
 use std::env;
 
-use quorate_rpc::{Service, TracedService};
+use quorate_frontend::{Service, TracedService};
 pub(crate) use quorate_trace::{Exporter, Tracer};
 
 use crate::config::Config;

@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::encoding::{WireType, encode_key, encode_varint};
+use quorate_frontend::gateway::ROUTES;
+use quorate_frontend::{InsightMethod, Method};
 use quorate_integration_tests::requests::put_request;
 use quorate_integration_tests::{Client, RawCodec, Server, ServerSetup, http1};
 use quorate_proto::etcdserverpb::{self as pb, request_op::Request};
 use quorate_proto::{FieldDescriptor, FieldType, MessageDescriptor, MethodDescriptor};
-use quorate_rpc::{InsightMethod, Method, ROUTES};
 use tonic::metadata::MetadataMap;
 
 use crate::launch::start_member;

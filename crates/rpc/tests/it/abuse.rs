@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use h2::Reason;
-use quorate_rpc::{Code, Method, Options};
+use quorate_frontend::{Code, Method, Options};
 use test_kit::http1::Request;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

@@ -1,8 +1,9 @@
 //! Reads of data that is only in the file. The test member asserts that no connection thread reads it.
 use futures_util::FutureExt as _;
 use quorate_disk::SimDisk;
+use quorate_frontend::Options;
 use quorate_proto::etcdserverpb as pb;
-use quorate_rpc::{Options, V2Options};
+use quorate_rpc::V2Options;
 use tokio::task::spawn_local;
 
 use crate::echo_server::run;

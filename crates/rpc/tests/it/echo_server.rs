@@ -11,11 +11,11 @@ use h2::SendStream;
 use h2::client::{ResponseFuture, SendRequest};
 use http::{HeaderMap, Request, Response};
 use prost::Message as _;
-use quorate_proto::etcdserverpb::PutRequest;
-use quorate_rpc::{
+use quorate_frontend::{
     ApiServer, Call, Clock, HttpOptions, HttpRequest, HttpResponse, LocalBoxFuture, Message,
     Method, Options, Registry, RequestStream, ResponseSink, Service, Status, Stop, UnaryResponse,
 };
+use quorate_proto::etcdserverpb::PutRequest;
 
 /// Counters of the service, for the test to check.
 #[derive(Debug, Default)]

@@ -1,7 +1,7 @@
 //! Accepted and rejected requests, with the exact error texts.
 use bytes::Bytes;
 use http::Request;
-use quorate_rpc::{Code, Method, Options};
+use quorate_frontend::{Code, Method, Options};
 
 use crate::echo_server::{
     TestServer, call, collect, connect, framed, open, post, put_for_response_len, run, unary,

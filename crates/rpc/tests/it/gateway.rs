@@ -6,7 +6,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
 use hyper_util::rt::TokioIo;
-use quorate_rpc::{HttpOptions, Options};
+use quorate_frontend::{HttpOptions, Options};
 use serde_json::Value;
 use test_kit::http1::Request;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
@@ -343,8 +343,8 @@ fn gateway_calls_are_counted_as_grpc_calls() {
         let response = send(&mut client, "POST", "/v3/kv/put", None, r#"{"key":1}"#).await;
         assert_eq!(response.status(), 400);
         let metrics = server.registry.thread(0);
-        let method = quorate_rpc::Method::KvPut;
-        let code = quorate_rpc::Code::InvalidArgument;
+        let method = quorate_frontend::Method::KvPut;
+        let code = quorate_frontend::Code::InvalidArgument;
         wait_until("the call is counted", || {
             metrics.handled_total(method, code) == 1
         })

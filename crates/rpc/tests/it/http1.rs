@@ -1,7 +1,7 @@
 //! HTTP/1.1 on the gRPC port.
 use std::net::SocketAddr;
 
-use quorate_rpc::Options;
+use quorate_frontend::Options;
 use test_kit::http1::Request;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

@@ -1,6 +1,7 @@
 //! Frames written by hand: what clients send that no library here lets one send.
 use bytes::Bytes;
-use quorate_rpc::{Options, V2Options};
+use quorate_frontend::Options;
+use quorate_rpc::V2Options;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use h2::client::SendRequest;
 use http::Request;
-use quorate_rpc::{HttpOptions, Options, Traffic};
+use quorate_frontend::{HttpOptions, Options, Traffic};
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;

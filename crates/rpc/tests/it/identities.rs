@@ -8,7 +8,7 @@ use bytes::Bytes;
 use h2::client::SendRequest;
 use proptest::prelude::*;
 use quorate_auth::{JWT_TTL_MS_DEFAULT, TOKEN_TTL_MS_DEFAULT, TokenProvider};
-use quorate_rpc::{Method, MethodKind};
+use quorate_frontend::{Method, MethodKind};
 use serde_json::{Value, json};
 use test_kit::certificates::key_pair;
 

@@ -17,15 +17,15 @@ use quorate_core::{
     Settings, Stores, Submission,
 };
 use quorate_disk::{Disk, SimDisk};
+use quorate_frontend::{
+    ApiServer, Clock, HttpOptions, MetricsOptions, Options, Registry, Report, Stop, Traffic,
+};
 use quorate_net::{Listener, SocketOptions, TlsAcceptor};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::{ConfChange, ConfState};
 use quorate_proto::{ClusterId, MemberId};
 use quorate_rpc::Extras;
-use quorate_rpc::{
-    ApiServer, Clock, HttpOptions, Mailboxes, MetricsOptions, Options, Registry, Report,
-    ServiceOptions, Services, Stop, Traffic, V2Options, member_source,
-};
+use quorate_rpc::{Mailboxes, ServiceOptions, Services, V2Options, member_source};
 use quorate_wal::{Batch, Entry, HardState, Identity, Wal};
 
 use crate::echo_server::{call, connect, framed, post, status_in};

@@ -1,7 +1,7 @@
 //! Keep-alive pings from both sides.
 use std::time::Duration;
 
-use quorate_rpc::Options;
+use quorate_frontend::Options;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

@@ -1,6 +1,6 @@
 //! Reports that the API server sends to the server's log.
+use quorate_frontend::{HealthReport, Report};
 use quorate_proto::etcdserverpb as pb;
-use quorate_rpc::{HealthReport, Report};
 use tokio::net::TcpStream;
 
 use crate::echo_server::{handshake, run, unary};

@@ -8,9 +8,9 @@ use futures_util::future::join_all;
 use h2::Reason;
 use h2::client::{ResponseFuture, SendRequest};
 use prost::Message as _;
+use quorate_frontend::Options;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
-use quorate_rpc::Options;
 use tokio::time::{sleep, timeout};
 
 use crate::echo_server::{

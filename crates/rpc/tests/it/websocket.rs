@@ -2,8 +2,8 @@
 use std::net::SocketAddr;
 
 use futures_util::{SinkExt as _, StreamExt as _};
+use quorate_frontend::Options;
 use quorate_proto::etcdserverpb as pb;
-use quorate_rpc::Options;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;

@@ -1,9 +1,10 @@
 //! Registry of all metrics and debug variables of a member.
 use std::time::SystemTime;
 
+use quorate_frontend::{MetricsOptions, Registry};
 use quorate_metrics::ProcessSource;
 use quorate_node::Node;
-use quorate_rpc::{MetricsOptions, Registry, add_debug_vars, report_record};
+use quorate_rpc::{add_debug_vars, report_record};
 
 use crate::config::{Config, MetricsLevel as MetricsFlag};
 use crate::log::{Level, Logger};

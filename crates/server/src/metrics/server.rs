@@ -1,8 +1,9 @@
 //! Thread that serves `listen-metrics-urls`.
 use std::thread::JoinHandle;
 
+use quorate_frontend::{MetricsListener, Stop};
 use quorate_net::Listener;
-use quorate_rpc::{MetricsListener, ServiceOptions, Stop};
+use quorate_rpc::ServiceOptions;
 
 use crate::connection_limits::ConnectionLimits;
 use crate::connection_threads::ServiceParts;

@@ -67,12 +67,12 @@ fn targets() -> Vec<Target> {
         target("auth_restore", stored::auth, 2_000),
         target("auth_jwt_tokens", jwt::tokens, 5_000),
         target("auth_jwt_keys", jwt::keys, 1_000),
-        target("rpc_websocket", quorate_rpc::fuzz::websocket, 5_000),
+        target("rpc_websocket", quorate_frontend::fuzz::websocket, 5_000),
         target("tls_files", quorate_tls::fuzz::files, 2_000),
         target("proto_decode", proto::decode, 100_000),
     ];
     targets.extend(
-        quorate_rpc::fuzz::TARGETS
+        quorate_frontend::fuzz::TARGETS
             .iter()
             .map(|(name, run)| target(name, *run, RPC_SMOKE_SEEDS)),
     );

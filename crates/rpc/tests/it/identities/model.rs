@@ -1,5 +1,5 @@
 //! Model of etcd's rules for identities and permissions. It shares no code with the server.
-use quorate_rpc::Method;
+use quorate_frontend::Method;
 
 use super::requests::Request;
 

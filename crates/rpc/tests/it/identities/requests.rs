@@ -2,8 +2,8 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use prost::encoding::{WireType, encode_key, encode_varint};
+use quorate_frontend::Method;
 use quorate_proto::{FieldType, MessageDescriptor, MethodDescriptor};
-use quorate_rpc::Method;
 use serde_json::{Value, json};
 
 use super::model::Need;

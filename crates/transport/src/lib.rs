@@ -32,7 +32,7 @@
 //! [`Config::checksums`]). Members of etcd receive exactly the bytes that etcd would send. The same header shows which peers
 //! support [`Transport::exchange`] and batches of lease requests.
 //!
-//! A snapshot consists of a raft message and etcd's database image. For a peer that has requested checksums, the [`SnapshotSource`]
+//! A snapshot consists of a raft message and etcd's database image. For a peer that has requested checksums, [`OpenSnapshot`]
 //! may use another format instead of the image. The reason is speed: a receiver can load an image only after it has arrived
 //! completely, and a Quorate follower should catch up in half of etcd's time. If a snapshot fails, the next one to this peer is
 //! an image. After a successful one, the other format is used again.
@@ -46,9 +46,10 @@
 //!
 //! use quorate_transport::quorate_proto::{ClusterId, LeaseId, MemberId, etcdserverpb::Member, raftpb::{Message, MessageType}};
 //! use quorate_transport::{
-//!     BoxFuture, Config, HashKv, SnapshotFile, SnapshotSource, SnapshotStore, OpenedSnapshot, Parts, Receiver, RejectReason, Service,
+//!     BoxFuture, Config, HashKv, SnapshotFile, SnapshotStore, Parts, Receiver, RejectReason, Service,
 //!     TimeToLive, Transport, Versions,
 //! };
+//! use quorate_threads::{PoolOptions, ThreadPool};
 //! use quorate_transport::tokio::{self, sync::mpsc::{UnboundedSender, unbounded_channel}};
 //!
 //! struct Inbox(UnboundedSender<Message>);
@@ -60,7 +61,7 @@
 //!     fn snapshot(&self, _: Message, _: PathBuf) {}
 //!     fn unreachable(&self, _: MemberId) {}
 //!     fn snapshot_sent(&self, _: MemberId, _: bool) {}
-//!     fn removed(&self) {}
+//!     fn rejected_by(&self, _: MemberId) {}
 //! }
 //!
 //! /// Rejects all requests.
@@ -83,10 +84,6 @@
 //!     fn downgrade_enabled(&self) -> BoxFuture<Result<bool, RejectReason>> { Box::pin(async { Ok(false) }) }
 //! }
 //!
-//! impl SnapshotSource for Nothing {
-//!     fn open(&self, _: u64, _: bool) -> io::Result<OpenedSnapshot> { Err(io::ErrorKind::NotFound.into()) }
-//! }
-//!
 //! impl SnapshotStore for Nothing {
 //!     fn create(&self) -> io::Result<Box<dyn SnapshotFile>> { Err(io::ErrorKind::Unsupported.into()) }
 //! }
@@ -98,12 +95,14 @@
 //!     let parts = Parts {
 //!         receiver: Arc::new(Inbox(sender)),
 //!         service: Arc::new(Nothing),
-//!         images: Arc::new(Nothing),
 //!         store: Arc::new(Nothing),
 //!     };
 //!     let config = Config::new(MemberId(id), ClusterId(7));
-//!     let transport = Transport::start(config, parts, runtime.handle().clone())?;
-//!     let address = transport.listen(std::net::TcpListener::bind("127.0.0.1:0")?)?;
+//!     let threads = ThreadPool::new(PoolOptions { name: "snapshots", stack_bytes: 1 << 20, threads_max: 4 });
+//!     let transport = Transport::start(config, parts, runtime.handle().clone(), None, Default::default(), threads)?;
+//!     let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
+//!     let address = listener.local_addr()?;
+//!     transport.serve(listener.into())?;
 //!     Ok::<_, quorate_transport::Error>((transport, format!("http://{address}"), inbox))
 //! };
 //! let (one, url_of_one, _) = start(1)?;
@@ -125,7 +124,6 @@ mod error;
 #[doc(hidden)]
 pub mod fuzz;
 mod headers;
-mod image_directory;
 mod inbound;
 mod json;
 mod log_rate_limiter;
@@ -148,16 +146,12 @@ pub use {bytes, hyper, quorate_net, quorate_proto, tokio};
 
 pub use config::{Config, dial_timeout};
 pub use error::{Error, RejectReason};
-#[doc(hidden)]
-pub use image_directory::ImageDirectory;
-pub use inbound::{
-    Newcomer, answer_while_starting, serve_as_newcomer, serve_probes, serve_while_starting,
-};
+pub use inbound::{Newcomer, serve_as_newcomer, serve_probes};
 pub use metrics::{Histogram, PeerMetrics};
 pub use outbound::PeerClient;
 pub use traits::{
     BoxFuture, HashKv, OpenedSnapshot, Receiver, Service, SnapshotFile, SnapshotFormat,
-    SnapshotSource, SnapshotStore, TimeToLive, Versions,
+    SnapshotStore, TimeToLive, Versions,
 };
 #[doc(hidden)]
 pub use traits::{OpenSnapshot, WantedData};

@@ -11,7 +11,7 @@ use crate::codec::StreamKind;
 use crate::metrics::PeerStatus;
 use crate::outbound::{
     LeaseRequest, LeaseTtl, PIPELINE_CONNECTIONS, PendingLeaseRequest, Pipeline, SnapshotSender,
-    lease_queue, open_from_source, run_lease_batches, run_pipeline, run_probe, run_stream,
+    lease_queue, run_lease_batches, run_pipeline, run_probe, run_stream,
 };
 use crate::peer_state::PeerState;
 use crate::shared::Shared;
@@ -107,7 +107,7 @@ impl Peer {
     }
 
     /// Sends messages. `MsgApp` messages use one stream and all others the second stream. If the first is not open, `MsgApp`
-    /// uses the second; if that is not open, the pipeline. A `MsgSnap` starts a snapshot transfer. Never blocks: messages that
+    /// uses the second; if that is not open, the pipeline. A `MsgSnap` fails, because it lacks its data. Never blocks: messages that
     /// do not fit into a queue are dropped and reported. All messages are dropped silently while a test has paused the
     /// peer.
     pub(crate) fn send(&self, shared: &Arc<Shared>, messages: Vec<Message>) {
@@ -118,10 +118,7 @@ impl Peer {
         let mut others = Vec::new();
         for message in messages {
             match message.r#type() {
-                MessageType::MsgSnap => {
-                    let open = open_from_source(shared, &message);
-                    self.send_snapshot(shared, message, open);
-                }
+                MessageType::MsgSnap => shared.receiver.snapshot_sent(self.state.id, false),
                 MessageType::MsgApp => appends.push(message),
                 _ => others.push(message),
             }

@@ -1,7 +1,7 @@
 //! State that all tasks of a transport share.
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::AtomicUsize;
 use std::time::Instant;
 
 use parking_lot::{Mutex, RwLock};
@@ -19,7 +19,7 @@ use crate::metrics::Registry;
 use crate::outbound::{DialOptions, Pool};
 use crate::peer::{Peer, Remote};
 use crate::stream_writer::QUEUED_BYTES_MAX;
-use crate::{Config, Parts, Receiver, Service, SnapshotSource, SnapshotStore, dial_timeout};
+use crate::{Config, Parts, Receiver, Service, SnapshotStore, dial_timeout};
 
 /// Maximum number of concurrent lease requests with a connection of their own. Additional ones wait.
 const LEASE_REQUESTS_MAX: usize = 64;
@@ -33,7 +33,6 @@ pub(crate) struct Shared {
     pub(crate) identity: Identity,
     pub(crate) receiver: Arc<dyn Receiver>,
     pub(crate) service: Arc<dyn Service>,
-    pub(crate) images: Arc<dyn SnapshotSource>,
     pub(crate) store: Arc<dyn SnapshotStore>,
     pub(crate) pool: Arc<Pool>,
     pub(crate) registry: Registry,
@@ -59,7 +58,6 @@ pub(crate) struct Shared {
     pub(crate) stopped: watch::Sender<bool>,
     /// Time at which a member of another cluster last called this one, or responded at the address of a peer.
     pub(crate) met_other_cluster: Mutex<Option<Instant>>,
-    removed: AtomicBool,
 }
 
 impl Shared {
@@ -92,12 +90,10 @@ impl Shared {
             snapshot_permits: Semaphore::new(INCOMING_SNAPSHOTS_MAX),
             stopped: watch::Sender::new(false),
             met_other_cluster: Mutex::new(None),
-            removed: AtomicBool::new(false),
             config,
             identity,
             receiver: parts.receiver,
             service: parts.service,
-            images: parts.images,
             store: parts.store,
             handle,
             stream_threads: Mutex::default(),
@@ -110,14 +106,6 @@ impl Shared {
         let rank = self.peers.read().range(..peer).count();
         let threads = self.stream_threads.lock();
         threads.get(rank.checked_rem(threads.len())?).cloned()
-    }
-
-    /// Reports the claim of the peer `by` that this member was removed from the cluster. A removal is reported only once.
-    pub(crate) fn report_removed(&self, by: MemberId) {
-        if self.receiver.rejected_by(by) && !self.removed.swap(true, Ordering::Relaxed) {
-            tracing::error!("the member has been permanently removed from the cluster");
-            self.receiver.removed();
-        }
     }
 
     pub(crate) fn is_stopped(&self) -> bool {

@@ -34,15 +34,8 @@ pub trait Receiver: Send + Sync + 'static {
     /// Reports the end of a snapshot transfer. `ok` is true if the snapshot arrived.
     fn snapshot_sent(&self, id: MemberId, ok: bool);
 
-    /// Reports that this member was removed from the cluster. The member must stop.
-    fn removed(&self);
-
-    /// Reports each claim of a peer that this member was removed. Returns false if the member judges the claim itself, and needs no
-    /// call of [`Self::removed`].
-    #[doc(hidden)]
-    fn rejected_by(&self, _id: MemberId) -> bool {
-        true
-    }
+    /// Reports each claim of a peer that this member was removed from the cluster.
+    fn rejected_by(&self, id: MemberId);
 
     /// Reports that a member of this cluster has contacted this one, and the peer URLs that it listens on. It may be unknown
     /// here. This is called again for each stream that it opens.
@@ -139,29 +132,6 @@ pub struct TimeToLive {
     pub keys: Vec<bytes::Bytes>,
 }
 
-/// Source of the data of outgoing snapshots.
-pub trait SnapshotSource: Send + Sync + 'static {
-    /// Opens a snapshot of the database at this index or a later one. This runs on a separate thread, which also reads it.
-    ///
-    /// If `takes_rows` is true, the receiver is a Quorate member and its last snapshot did not fail. The result may then have
-    /// another format that the receiver's [`SnapshotStore`] supports. A checksum protects these bytes.
-    ///
-    /// # Errors
-    ///
-    /// Any error that prevents reading the snapshot. It is then reported as failed.
-    fn open(&self, index: u64, takes_rows: bool) -> io::Result<OpenedSnapshot>;
-
-    /// Opens an image in etcd's format, like [`Self::open`] with `false`, but for a Quorate member. The image may contain rows
-    /// that members of etcd do not know. Such rows would change the hash of an etcd member.
-    ///
-    /// # Errors
-    ///
-    /// Same as [`Self::open`].
-    fn open_image_for_quorate(&self, index: u64) -> io::Result<OpenedSnapshot> {
-        self.open(index, false)
-    }
-}
-
 /// Format of the data that follows the message of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotFormat {
@@ -184,7 +154,7 @@ impl fmt::Display for SnapshotFormat {
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WantedData {
-    /// Rows, or an image.
+    /// Rows, or an image. The receiver is a Quorate member, and its last snapshot did not fail.
     Rows,
     /// Any format that a Quorate member reads, after a failed transfer. An image may have rows that etcd members do not know.
     ImageForQuorate,
@@ -192,7 +162,8 @@ pub enum WantedData {
     ImageForEtcd,
 }
 
-/// Opens the data of one outgoing snapshot. It runs on a separate thread, which also reads the data.
+/// Opens the data of one outgoing snapshot. It runs on a separate thread, which also reads the data. An error is reported as a failed
+/// snapshot.
 #[doc(hidden)]
 pub type OpenSnapshot = Box<dyn FnOnce(WantedData) -> io::Result<OpenedSnapshot> + Send>;
 

@@ -10,7 +10,7 @@ use std::time::Instant;
 use quorate_net::Listener;
 use quorate_proto::MemberId;
 use quorate_proto::raftpb::{Message, MessageType};
-use quorate_threads::{PoolOptions, STACK_BYTES, ThreadPool};
+use quorate_threads::{STACK_BYTES, ThreadPool};
 use quorate_tls::ClientTls;
 use tokio::runtime::Handle;
 
@@ -21,9 +21,7 @@ use crate::metrics::PeerStatus;
 use crate::peer::{Peer, Remote};
 use crate::shared::Shared;
 use crate::url::PeerUrl;
-use crate::{
-    Config, Error, OpenSnapshot, PeerMetrics, Receiver, Service, SnapshotSource, SnapshotStore,
-};
+use crate::{Config, Error, OpenSnapshot, PeerMetrics, Receiver, Service, SnapshotStore};
 
 /// Maximum number of members that get responses although they are not known from the log yet.
 const REMOTES_MAX: usize = 16;
@@ -41,50 +39,18 @@ pub struct Parts {
     pub receiver: Arc<dyn Receiver>,
     /// Handles requests from other members.
     pub service: Arc<dyn Service>,
-    /// Provides the images for outgoing snapshots.
-    pub images: Arc<dyn SnapshotSource>,
     /// Stores the images of received snapshots.
     pub store: Arc<dyn SnapshotStore>,
 }
 
 impl Transport {
-    /// Creates a transport without peers. Its tasks run on the runtime of `handle`, which needs time and I/O enabled.
+    /// Creates a transport without peers. Its tasks run on the runtime of `handle`, which needs time and I/O enabled. It shares the
+    /// lookups of `dialer`, and reads and writes snapshots on `threads`.
     ///
     /// # Errors
     ///
     /// [`Error::Malformed`] if a version or URL in the configuration is invalid.
-    pub fn start(config: Config, parts: Parts, handle: Handle) -> Result<Self, Error> {
-        Self::start_with_tls(config, parts, handle, None)
-    }
-
-    /// Creates a transport as [`Transport::start`] does, with settings for URLs with TLS.
-    ///
-    /// # Errors
-    ///
-    /// As [`Transport::start`].
-    pub fn start_with_tls(
-        config: Config,
-        parts: Parts,
-        handle: Handle,
-        tls: Option<ClientTls>,
-    ) -> Result<Self, Error> {
-        let threads = ThreadPool::new(PoolOptions {
-            name: "snapshots",
-            stack_bytes: 2 * STACK_BYTES,
-            threads_max: usize::MAX,
-        });
-        let dialer = quorate_net::Dialer::default();
-        Self::start_with_dialer(config, parts, handle, tls, dialer, threads)
-    }
-
-    /// Creates a transport as [`Transport::start_with_tls`] does, which shares the lookups of `dialer`, and reads and writes
-    /// snapshots on `threads`.
-    ///
-    /// # Errors
-    ///
-    /// As [`Transport::start`].
-    #[doc(hidden)]
-    pub fn start_with_dialer(
+    pub fn start(
         config: Config,
         parts: Parts,
         handle: Handle,
@@ -99,18 +65,7 @@ impl Transport {
         Ok(Self { shared })
     }
 
-    /// Starts to serve other members on a listener, in addition to earlier listeners. Returns the address of the listener.
-    ///
-    /// # Errors
-    ///
-    /// If the listener cannot be registered with the runtime.
-    pub fn listen(&self, listener: std::net::TcpListener) -> Result<SocketAddr, Error> {
-        let address = listener.local_addr()?;
-        self.serve(listener.into())?;
-        Ok(address)
-    }
-
-    /// Does the same as [`Transport::listen`] for a listener of any kind.
+    /// Starts to serve other members on a listener, in addition to earlier listeners.
     ///
     /// # Errors
     ///
@@ -157,7 +112,7 @@ impl Transport {
         }
     }
 
-    /// Sends a `MsgSnap` like [`Transport::send`], but opens its data with `open` and not with [`Parts::images`].
+    /// Sends a `MsgSnap` with the data that `open` returns. [`Transport::send`] reports such a message as a failed snapshot.
     #[doc(hidden)]
     pub fn send_snapshot(&self, message: Message, open: OpenSnapshot) {
         let to = MemberId(message.to());

@@ -157,13 +157,6 @@ impl Node {
         &self.addresses
     }
 
-    /// Returns what another member can do. Returns `None` for a member of etcd, and for one that is not connected or has
-    /// not responded yet.
-    #[must_use]
-    pub fn capabilities_of(&self, id: MemberId) -> Option<Capabilities> {
-        self.capabilities.get(id, self.transport.active_since(id)?)
-    }
-
     /// Returns the handle that opens feeds of committed entries.
     #[doc(hidden)]
     #[must_use]

@@ -34,7 +34,7 @@ use crate::peers::{
 };
 use crate::queue::{LocalClient, Queue};
 use crate::report::passes;
-use crate::storage::snapshot::{NoSource, SnapshotEncoder, SnapshotReceiver};
+use crate::storage::snapshot::{SnapshotEncoder, SnapshotReceiver};
 use crate::storage::warm_up::WarmUp;
 use crate::tasks::{self, Workers};
 
@@ -141,7 +141,7 @@ fn search_for_peers(args: &StartArgs<'_>, peers: &PeerConnections) -> Option<Sea
         cluster: cluster.clone(),
         handshakes: peers.handshakes.clone(),
         state: cluster.addresses.moving.clone()?,
-        client: PeerClient::with_dialer(Dialer::default(), ANSWER_TIMEOUT, local_address, tls),
+        client: PeerClient::new(Dialer::default(), ANSWER_TIMEOUT, local_address, tls),
         sender: quorate_transport::Config {
             server_version: args.config.platform().version.server.to_owned(),
             ..quorate_transport::Config::new(MemberId(0), ClusterId(0))
@@ -282,10 +282,9 @@ fn start_transport(
             timeout,
             members_at_join: args.remotes.into(),
         }),
-        images: Arc::new(NoSource),
         store: Arc::new(args.snapshot_receiver.clone()),
     };
-    let transport = Transport::start_with_dialer(
+    let transport = Transport::start(
         transport_config(args),
         parts,
         args.runtime.clone(),

@@ -62,7 +62,7 @@ impl MemberListProbe {
             addresses,
             local_client,
             queue,
-            client: PeerClient::with_dialer(dialer, TIMEOUT, local_address, Some(tls)),
+            client: PeerClient::new(dialer, TIMEOUT, local_address, Some(tls)),
             state: Arc::default(),
         }
     }

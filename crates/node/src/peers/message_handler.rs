@@ -43,11 +43,8 @@ impl Receiver for PeerMessageHandler {
         self.queue.push(Event::SnapshotSent { id, ok });
     }
 
-    fn removed(&self) {}
-
-    fn rejected_by(&self, id: MemberId) -> bool {
+    fn rejected_by(&self, id: MemberId) {
         self.queue.push_rejection(id);
-        false
     }
 
     fn contacted(&self, id: MemberId, urls: Vec<String>) {

@@ -65,7 +65,7 @@ impl<'a> Asker<'a> {
 
     /// Returns a client that gives up on a connection when a running member would.
     pub(crate) fn client(&self) -> PeerClient {
-        PeerClient::with_dialer(
+        PeerClient::new(
             self.dialer.clone(),
             dial_timeout(self.config.election_timeout()),
             self.config.links.local_address,

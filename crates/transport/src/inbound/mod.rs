@@ -11,9 +11,7 @@ mod starting;
 
 pub(crate) use connection_slots::ConnectionSlots;
 pub(crate) use snapshot::{INCOMING_SNAPSHOTS_MAX, has_valid_checksum};
-pub use starting::{
-    Newcomer, answer_while_starting, serve_as_newcomer, serve_probes, serve_while_starting,
-};
+pub use starting::{Newcomer, serve_as_newcomer, serve_probes};
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -115,7 +115,8 @@ fn unavailable(text: String) -> Response<Bytes> {
 
 /// Responds to every request on a listener with status 503, which says that this member has not started yet. Members that
 /// bootstrap a cluster together first send requests to each other, and would otherwise all wait. The function runs
-/// until it is dropped. It needs a tokio runtime with time and I/O enabled.
+/// until it is dropped. It needs a tokio runtime with time and I/O enabled. The responses carry the token and state of
+/// `newcomer`, which also records the callers.
 ///
 /// Differs from etcd, where these requests wait until they time out.
 ///
@@ -126,32 +127,6 @@ fn unavailable(text: String) -> Response<Bytes> {
 /// # Cancel safety
 ///
 /// Cancel safe: later connections wait for the next server on the listener.
-pub async fn answer_while_starting(
-    listener: TcpListener,
-    server_version: &str,
-) -> Result<Infallible, Error> {
-    serve_while_starting(listener.into(), server_version).await
-}
-
-/// Does the same as [`answer_while_starting`] for a listener of any kind.
-///
-/// # Errors
-///
-/// If `server_version` is not valid in a header, or if the listener cannot be registered with the runtime.
-///
-/// # Cancel safety
-///
-/// Cancel safe: later connections wait for the next server on the listener.
-pub async fn serve_while_starting(
-    listener: Listener,
-    server_version: &str,
-) -> Result<Infallible, Error> {
-    serve_as_newcomer(listener, server_version, Arc::default()).await
-}
-
-/// Does the same as [`serve_while_starting`], but the responses carry the token and state of `newcomer`, which also
-/// records the callers.
-#[doc(hidden)]
 pub async fn serve_as_newcomer(
     listener: Listener,
     server_version: &str,

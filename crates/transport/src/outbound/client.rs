@@ -43,23 +43,10 @@ pub struct PeerClient {
 }
 
 impl PeerClient {
-    /// Creates a client. `timeout` limits the time to connect and the time for which a write may be blocked. `from` is the local
-    /// address; the system chooses one if it is `None`.
+    /// Creates a client that shares the lookups of `dialer`. `timeout` limits the time to connect and the time for which a write may be
+    /// blocked. `from` is the local address; the system chooses one if it is `None`.
     #[must_use]
-    pub fn new(timeout: Duration, from: Option<IpAddr>) -> Self {
-        Self::with_tls(timeout, from, None)
-    }
-
-    /// Creates a client as [`PeerClient::new`] does, with settings for URLs with TLS.
-    #[must_use]
-    pub fn with_tls(timeout: Duration, from: Option<IpAddr>, tls: Option<ClientTls>) -> Self {
-        Self::with_dialer(Dialer::default(), timeout, from, tls)
-    }
-
-    /// Creates a client as [`PeerClient::with_tls`] does, which shares the lookups of `dialer`.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_dialer(
+    pub fn new(
         dialer: Dialer,
         timeout: Duration,
         from: Option<IpAddr>,

@@ -23,5 +23,5 @@ pub(crate) use identify::{member_at, responds_like_a_member};
 pub(crate) use pipeline::{PIPELINE_CONNECTIONS, Pipeline, run_pipeline};
 pub(crate) use pool::{DialOptions, Pool};
 pub(crate) use probe::{now_ns, run_probe};
-pub(crate) use snapshot::{SnapshotSender, open_from_source};
+pub(crate) use snapshot::SnapshotSender;
 pub(crate) use stream::run_stream;

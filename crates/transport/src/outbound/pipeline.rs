@@ -149,7 +149,7 @@ pub(crate) fn check_response(
                 && !names_other_cluster
                 && reply.text().contains("from removed member") =>
         {
-            shared.report_removed(peer.id);
+            shared.receiver.rejected_by(peer.id);
             Err(Error::Removed)
         }
         _ => Err(parse_rejection(reply)),

@@ -113,17 +113,6 @@ impl SnapshotSender {
     }
 }
 
-/// Returns the function that opens the data of a message with the transport's [`SnapshotSource`](crate::SnapshotSource).
-pub(crate) fn open_from_source(shared: &Shared, message: &Message) -> OpenSnapshot {
-    let source = Arc::clone(&shared.images);
-    let index = message.snapshot_index();
-    Box::new(move |wanted| match wanted {
-        WantedData::Rows => source.open(index, true),
-        WantedData::ImageForQuorate => source.open_image_for_quorate(index),
-        WantedData::ImageForEtcd => source.open(index, false),
-    })
-}
-
 /// Sends one snapshot and reports the result to raft. After a failure, it also marks the peer as inactive and
 /// unreachable, and selects its next URL.
 ///

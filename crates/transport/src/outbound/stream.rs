@@ -240,7 +240,7 @@ async fn request_stream(
             })
         }
         StatusCode::GONE if !names_other_cluster => {
-            shared.report_removed(peer.id);
+            shared.receiver.rejected_by(peer.id);
             Err(Error::Removed)
         }
         StatusCode::NOT_FOUND => Err(Error::UnknownSender),

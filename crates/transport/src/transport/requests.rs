@@ -39,25 +39,6 @@ impl Transport {
         run_on_runtime(&self.shared.handle, request).await
     }
 
-    /// Asks the member at `urls` whether a downgrade is in progress, as [`PeerClient::downgrade_enabled`] does.
-    ///
-    /// # Errors
-    ///
-    /// Same as there, and [`Error::Stopped`].
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe.
-    pub async fn downgrade_enabled_of(
-        &self,
-        urls: Vec<String>,
-        timeout: Duration,
-    ) -> Result<bool, Error> {
-        let client = self.client();
-        let request = async move { client.downgrade_enabled(&urls, timeout).await };
-        run_on_runtime(&self.shared.handle, request).await
-    }
-
     /// Requests the hash of the keys at a revision from the member at `urls`, as [`PeerClient::hash_kv`] does for the cluster
     /// of this member.
     ///

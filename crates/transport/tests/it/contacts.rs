@@ -1,9 +1,11 @@
 //! Tests of reported contacts, of the search for the member at an address, and of members that do not know the cluster yet.
 use std::net::TcpListener;
+use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_net::Dialer;
 use quorate_proto::MemberId;
-use quorate_transport::{Error, PeerClient, answer_while_starting};
+use quorate_transport::{Error, PeerClient, serve_as_newcomer};
 
 use crate::TEST_TIMEOUT;
 use crate::member::{TestMember, cluster, config, runtime, wait, wait_for_links};
@@ -70,8 +72,8 @@ fn starting_member_returns_503_instead_of_empty_member_list() {
     let us = TestMember::start(&runtime, config(1));
     let starting = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", starting.local_addr().unwrap());
-    runtime.spawn(answer_while_starting(starting, "3.7.1"));
-    let client = PeerClient::new(TEST_TIMEOUT, None);
+    runtime.spawn(serve_as_newcomer(starting.into(), "3.7.1", Arc::default()));
+    let client = PeerClient::new(Dialer::default(), TEST_TIMEOUT, None, None);
     for url in [us.url.clone(), url] {
         let asked = runtime.block_on(client.members(&[url], Duration::from_secs(30)));
         assert!(

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use quorate_net::Dialer;
 use quorate_proto::etcdserverpb::Member;
 use quorate_proto::raftpb::{Message, MessageType};
 use quorate_proto::{LeaseId, MemberId};
@@ -115,7 +116,7 @@ fn free_address() -> String {
 
 /// Waits until etcd returns its list of members.
 fn members(runtime: &Runtime, etcd: &Etcd) -> (quorate_proto::ClusterId, Vec<Member>) {
-    let client = PeerClient::new(Duration::from_secs(1), None);
+    let client = PeerClient::new(Dialer::default(), Duration::from_secs(1), None, None);
     let urls = [etcd.peer_url.clone()];
     let mut found = None;
     wait(runtime, "etcd lists its members", || {
@@ -246,7 +247,7 @@ fn etcd_accepts_quorate_as_member() {
     assert!(us.metrics(them).probe_is_healthy);
     assert_eq!(us.metrics(them).streams_open, 2);
     assert_etcd_warned_of_nothing(&etcd, from);
-    assert_eq!(us.received(|h| h.removed), 0);
+    assert_eq!(us.received(|h| h.rejected_by.len()), 0);
 }
 
 /// Checks that etcd logged no warning about connections to the Quorate member after the first `from` lines.
@@ -318,8 +319,8 @@ fn ask_everything(runtime: &Runtime, etcd: &Etcd, us: &TestMember) {
             "{lease:?}"
         );
         assert!(
-            !transport
-                .downgrade_enabled_of(urls(), TEST_TIMEOUT)
+            !PeerClient::new(Dialer::default(), TEST_TIMEOUT, None, None)
+                .downgrade_enabled(&urls(), TEST_TIMEOUT)
                 .await
                 .unwrap()
         );
@@ -372,7 +373,7 @@ fn etcd_and_quorate_exchange_snapshots() {
 
     // etcd already has this index. It accepts the image, and raft ignores the snapshot.
     us.images.set(image);
-    us.transport.send(vec![snapshot(us.id, them, 1)]);
+    us.send(vec![snapshot(us.id, them, 1)]);
     wait(&runtime, "etcd acknowledges our snapshot", || {
         us.received(|h| h.snapshots_sent == [(them, true)])
     });
@@ -418,5 +419,5 @@ fn etcd_joins_cluster_of_quorate_member() {
     assert!(!etcd.has_logged("failed to parse cluster ID"));
     assert!(!etcd.has_logged("failed to get version"));
     assert!(!etcd.has_logged("failed to get downgrade enabled status"));
-    assert_eq!(us.received(|h| h.removed), 0);
+    assert_eq!(us.received(|h| h.rejected_by.len()), 0);
 }

@@ -181,7 +181,7 @@ fn peer_with_open_streams_is_active_again_after_failed_snapshot() {
     let since = pair.one.transport.active_since(MemberId(2)).unwrap();
     *pair.one.images.missing.lock().unwrap() = 1;
     *pair.one.images.bytes.lock().unwrap() = 1_000;
-    pair.one.transport.send(vec![snapshot(1, 2, 3)]);
+    pair.one.send(vec![snapshot(1, 2, 3)]);
     wait(&pair.runtime, "the snapshot fails", || {
         pair.one.received(|h| h.snapshots_sent == [(2, false)])
     });
@@ -414,7 +414,7 @@ fn full_disk_rejects_snapshot_and_leaves_no_file() {
         let two = TestMember::start_with(&runtime, config(2), Some(Arc::new(disk)));
         one.add(&two);
         *one.images.bytes.lock().unwrap() = 1_000_000;
-        one.transport.send(vec![snapshot(1, 2, 3)]);
+        one.send(vec![snapshot(1, 2, 3)]);
         wait(&runtime, "failure is reported", || {
             one.received(|h| h.snapshots_sent == [(2, false)])
         });
@@ -441,7 +441,7 @@ fn truncated_or_corrupt_snapshots_leave_no_files() {
         let mut failures = 0;
         let mut fail = |what: &str, inject_fault: &dyn Fn()| {
             one.received(|h| h.snapshots_sent.clear());
-            one.transport.send(vec![snapshot(1, 2, 3)]);
+            one.send(vec![snapshot(1, 2, 3)]);
             inject_fault();
             wait(&pair.runtime, what, || {
                 one.received(|h| h.snapshots_sent == [(2, false)])
@@ -470,7 +470,7 @@ fn truncated_or_corrupt_snapshots_leave_no_files() {
         assert_eq!(one.received(|h| h.snapshots_sent.clone()), [(9, false)]);
 
         one.received(|h| h.snapshots_sent.clear());
-        one.transport.send(vec![snapshot(1, 2, 4)]);
+        one.send(vec![snapshot(1, 2, 4)]);
         wait(&pair.runtime, "a whole one arrives", || {
             one.received(|h| h.snapshots_sent == [(2, true)])
         });
@@ -489,7 +489,7 @@ fn only_one_arrives(messages: Vec<Vec<Message>>, index: u64) {
     *one.images.bytes.lock().unwrap() = 1_000_000;
     let opening = one.images.opening.lock().unwrap();
     for batch in messages {
-        one.transport.send(batch);
+        one.send(batch);
     }
     assert_eq!(one.received(|h| h.snapshots_sent.clone()), [(2, false)]);
     drop(opening);

@@ -8,6 +8,7 @@ mod contacts;
 mod etcd;
 mod extensions;
 mod faults;
+mod image_directory;
 mod member;
 mod messages;
 mod proxy;

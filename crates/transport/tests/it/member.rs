@@ -8,17 +8,20 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_net::Dialer;
 use quorate_proto::etcdserverpb::Member;
 use quorate_proto::raftpb::{Entry, Message, MessageType, Snapshot, SnapshotMetadata};
 use quorate_proto::{ClusterId, LeaseId, MemberId};
+use quorate_threads::{PoolOptions, ThreadPool};
+use quorate_transport::WantedData;
 use quorate_transport::{
-    BoxFuture, Config, HashKv, ImageDirectory, OpenedSnapshot, Parts, PeerMetrics, Receiver,
-    RejectReason, Service, SnapshotFormat, SnapshotSource, SnapshotStore, TimeToLive, Transport,
-    Versions,
+    BoxFuture, Config, HashKv, OpenedSnapshot, Parts, PeerMetrics, Receiver, RejectReason, Service,
+    SnapshotFormat, SnapshotStore, TimeToLive, Transport, Versions,
 };
 use tokio::runtime::Runtime;
 
 use crate::TEST_TIMEOUT;
+use crate::image_directory::ImageDirectory;
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(0xc1);
 
@@ -29,7 +32,7 @@ pub(crate) struct Received {
     pub(crate) snapshots: Vec<(Message, PathBuf)>,
     pub(crate) unreachable: BTreeSet<u64>,
     pub(crate) snapshots_sent: Vec<(u64, bool)>,
-    pub(crate) removed: usize,
+    pub(crate) rejected_by: BTreeSet<u64>,
     /// Ids and peer URLs of the members that made contact.
     pub(crate) contacts: Vec<(u64, Vec<String>)>,
     /// Maximum number of messages. Additional ones are rejected.
@@ -63,8 +66,8 @@ impl Receiver for RecordingReceiver {
         self.0.lock().unwrap().snapshots_sent.push((id.0, ok));
     }
 
-    fn removed(&self) {
-        self.0.lock().unwrap().removed += 1;
+    fn rejected_by(&self, id: MemberId) {
+        self.0.lock().unwrap().rejected_by.insert(id.0);
     }
 
     fn contacted(&self, id: MemberId, urls: Vec<String>) {
@@ -189,6 +192,29 @@ pub(crate) struct FakeImages {
 }
 
 impl FakeImages {
+    fn open(&self, index: u64, wanted: WantedData) -> io::Result<OpenedSnapshot> {
+        if wanted == WantedData::ImageForQuorate {
+            self.images_for_quorate.fetch_add(1, Ordering::Relaxed);
+        }
+        let _opening = self.opening.lock().unwrap();
+        self.opened_for_quorate
+            .lock()
+            .unwrap()
+            .push(wanted == WantedData::Rows);
+        let bytes = *self.bytes.lock().unwrap();
+        if bytes == 0 {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        let claimed = i64::try_from(bytes).unwrap() + *self.missing.lock().unwrap();
+        let given = self.given.lock().unwrap().clone();
+        let image = io::Cursor::new(given.unwrap_or_else(|| image(index, bytes)));
+        Ok(OpenedSnapshot {
+            form: SnapshotFormat::Image,
+            bytes: Some(u64::try_from(claimed).unwrap()),
+            body: Box::new(image),
+        })
+    }
+
     pub(crate) fn set(&self, image: Vec<u8>) {
         *self.bytes.lock().unwrap() = image.len();
         *self.given.lock().unwrap() = Some(image);
@@ -206,30 +232,6 @@ pub(crate) fn image(index: u64, bytes: usize) -> Vec<u8> {
     }
     image.truncate(bytes);
     image
-}
-
-impl SnapshotSource for FakeImages {
-    fn open(&self, index: u64, to_quorate: bool) -> io::Result<OpenedSnapshot> {
-        let _opening = self.opening.lock().unwrap();
-        self.opened_for_quorate.lock().unwrap().push(to_quorate);
-        let bytes = *self.bytes.lock().unwrap();
-        if bytes == 0 {
-            return Err(io::ErrorKind::NotFound.into());
-        }
-        let claimed = i64::try_from(bytes).unwrap() + *self.missing.lock().unwrap();
-        let given = self.given.lock().unwrap().clone();
-        let image = io::Cursor::new(given.unwrap_or_else(|| image(index, bytes)));
-        Ok(OpenedSnapshot {
-            form: SnapshotFormat::Image,
-            bytes: Some(u64::try_from(claimed).unwrap()),
-            body: Box::new(image),
-        })
-    }
-
-    fn open_image_for_quorate(&self, index: u64) -> io::Result<OpenedSnapshot> {
-        self.images_for_quorate.fetch_add(1, Ordering::Relaxed);
-        self.open(index, false)
-    }
 }
 
 pub(crate) struct TestMember {
@@ -282,15 +284,21 @@ impl TestMember {
         let directory = tempfile::tempdir().unwrap();
         let (receiver, service, images) =
             <(Arc<RecordingReceiver>, Arc<FakeService>, Arc<FakeImages>)>::default();
-        let directory_store = ImageDirectory::open(directory.path()).unwrap();
+        let directory_store = ImageDirectory(directory.path().to_owned());
         let parts = Parts {
             receiver: Arc::clone(&receiver) as _,
             service: Arc::clone(&service) as _,
-            images: Arc::clone(&images) as _,
             store: store.unwrap_or_else(|| Arc::new(directory_store)),
         };
-        let transport = Transport::start(config, parts, runtime.handle().clone()).unwrap();
-        transport.listen(listener).unwrap();
+        let threads = ThreadPool::new(PoolOptions {
+            name: "snapshots",
+            stack_bytes: 1 << 20,
+            threads_max: usize::MAX,
+        });
+        let handle = runtime.handle().clone();
+        let transport =
+            Transport::start(config, parts, handle, None, Dialer::default(), threads).unwrap();
+        transport.serve(listener.into()).unwrap();
         Self {
             id,
             url,
@@ -299,6 +307,19 @@ impl TestMember {
             service,
             images,
             directory,
+        }
+    }
+
+    /// Sends messages. A `MsgSnap` gets one of the member's images.
+    pub(crate) fn send(&self, messages: Vec<Message>) {
+        for message in messages {
+            if message.r#type() != MessageType::MsgSnap {
+                self.transport.send(vec![message]);
+                continue;
+            }
+            let (images, index) = (Arc::clone(&self.images), message.snapshot_index());
+            let open = Box::new(move |wanted| images.open(index, wanted));
+            self.transport.send_snapshot(message, open);
         }
     }
 

@@ -91,7 +91,7 @@ fn complete_snapshots_arrive_in_both_directions() {
     };
     for (from, to, index, bytes) in [(one, two, 5, 3_000_001), (two, one, 9, 1)] {
         *from.images.bytes.lock().unwrap() = bytes;
-        from.transport.send(vec![snapshot(from.id, to.id, index)]);
+        from.send(vec![snapshot(from.id, to.id, index)]);
         wait(&runtime, "snapshot is acknowledged", || {
             from.received(|h| h.snapshots_sent == [(to.id, true)])
         });
@@ -125,7 +125,7 @@ fn removed_peer_gets_last_messages_before_connections_close() {
     wait(&runtime, "the other side sees the end", || {
         two.transport.active_since(MemberId(1)).is_none()
     });
-    assert_eq!(two.received(|h| h.removed), 0);
+    assert_eq!(two.received(|h| h.rejected_by.len()), 0);
 }
 
 #[test]

@@ -19,7 +19,7 @@ fn request_names_a_slow_lookup_and_its_retry_gets_the_answer() {
         answered.wait();
         Ok(vec![([127, 0, 0, 1], 0).into()])
     }));
-    let client = PeerClient::with_dialer(dialer, TEST_TIMEOUT, None, None);
+    let client = PeerClient::new(dialer, TEST_TIMEOUT, None, None);
     let urls = [member.url.replace("127.0.0.1", "m1.test")];
     let versions = |timeout| runtime.block_on(client.versions(&urls, timeout));
     let error = versions(Duration::from_millis(10)).unwrap_err();

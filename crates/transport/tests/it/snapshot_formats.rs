@@ -47,7 +47,7 @@ fn peer_that_rejected_row_snapshot_gets_image_next() {
     let mut send = |ok: bool| {
         is_rejecting.store(!ok, Ordering::Relaxed);
         one.received(|h| h.snapshots_sent.clear());
-        one.transport.send(vec![snapshot(1, 2, index)]);
+        one.send(vec![snapshot(1, 2, index)]);
         wait(&runtime, "the end of a snapshot", || {
             one.received(|h| h.snapshots_sent == [(2, ok)])
         });
@@ -71,7 +71,7 @@ fn members_without_checksums_get_snapshots_as_images() {
     link(&runtime, &one, &two);
     for (from, to) in [(&one, &two), (&two, &one)] {
         *from.images.bytes.lock().unwrap() = 100_000;
-        from.transport.send(vec![snapshot(from.id, to.id, 3)]);
+        from.send(vec![snapshot(from.id, to.id, 3)]);
         wait(&runtime, "it arrives", || {
             from.received(|h| h.snapshots_sent == [(to.id, true)])
         });
@@ -117,7 +117,7 @@ fn stored_snapshot_is_delivered_after_its_sender_stopped() {
     let two = TestMember::start_with(&runtime, config(2), Some(store));
     link(&runtime, &one, &two);
     *one.images.bytes.lock().unwrap() = 100_000;
-    one.transport.send(vec![snapshot(1, 2, 3)]);
+    one.send(vec![snapshot(1, 2, 3)]);
     wait(&runtime, "all of it is there", || {
         has_begun.try_recv().is_ok()
     });

@@ -4,6 +4,7 @@ use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
 use prost::Message as _;
+use quorate_net::Dialer;
 use quorate_proto::etcdserverpb::{
     LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest, Member,
 };
@@ -267,7 +268,7 @@ fn peer_client_decodes_all_responses_and_rejections_of_server() {
     };
     *member.service.members.lock().unwrap() = vec![known.clone()];
     member.service.leases.lock().unwrap().insert(-7, 10);
-    let client = PeerClient::new(Duration::from_secs(10), None);
+    let client = PeerClient::new(Dialer::default(), Duration::from_secs(10), None, None);
     // The first URL leads to no member.
     let urls = ["http://127.0.0.1:1".to_owned(), member.url.clone()];
     runtime.block_on(async {
@@ -373,7 +374,7 @@ fn unknown_peer_gets_messages_by_post_until_it_is_added() {
     wait(&runtime, "both streams are open", || {
         one.metrics(2).streams_open == 2
     });
-    assert_eq!(two.received(|h| h.removed), 0);
+    assert_eq!(two.received(|h| h.rejected_by.len()), 0);
 }
 
 #[test]
@@ -390,12 +391,12 @@ fn removed_member_is_notified_by_stream_but_not_by_post() {
             .send(vec![message(MessageType::MsgHeartbeat, 2, 1, 0)]);
         two.received(|h| h.unreachable.contains(&1))
     });
-    assert_eq!(two.received(|h| h.removed), 0);
+    assert_eq!(two.received(|h| h.rejected_by.len()), 0);
     two.add(&one);
     wait(&runtime, "member hears that it was removed", || {
-        two.received(|h| h.removed) > 0
+        two.received(|h| h.rejected_by.len()) > 0
     });
-    assert_eq!(two.received(|h| h.removed), 1);
+    assert_eq!(two.received(|h| h.rejected_by.len()), 1);
     assert_eq!(one.received(|h| h.messages.len()), 0);
 }
 
@@ -448,12 +449,12 @@ fn forwarding_proposal_of_removed_member_does_not_stop_member() {
             two.received(|h| h.unreachable.contains(&id))
         });
     }
-    assert_eq!(two.received(|h| h.removed), 0);
+    assert_eq!(two.received(|h| h.rejected_by.len()), 0);
     assert_eq!(one.received(|h| h.messages.len()), 0);
     two.transport
         .send(vec![message(MessageType::MsgHeartbeat, 2, 3, 0)]);
     wait(&runtime, "its own messages are refused", || {
-        two.received(|h| h.removed) > 0
+        two.received(|h| h.rejected_by.len()) > 0
     });
 }
 
@@ -510,7 +511,7 @@ fn foreign_cluster_or_wrong_url_does_not_stop_member() {
             && three.received(|h| h.unreachable.contains(&4))
     });
     assert_eq!(
-        two.received(|h| h.removed) + three.received(|h| h.removed),
+        two.received(|h| h.rejected_by.len()) + three.received(|h| h.rejected_by.len()),
         0
     );
     assert_eq!(one.received(|h| h.messages.len()), 0);
@@ -551,7 +552,7 @@ fn peer_that_returns_as_etcd_needs_no_checksum_and_gets_an_image() {
         one.transport.is_quorate(MemberId(2)),
         "no stream has shown otherwise"
     );
-    one.transport.send(vec![snapshot(1, 2, 3)]);
+    one.send(vec![snapshot(1, 2, 3)]);
     let takes_rows = || one.images.opened_for_quorate.lock().unwrap().clone();
     wait(&runtime, "the snapshot is opened", || {
         !takes_rows().is_empty()

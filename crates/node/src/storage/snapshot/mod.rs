@@ -34,4 +34,4 @@ mod receiver;
 mod sender;
 
 pub(crate) use receiver::SnapshotReceiver;
-pub(crate) use sender::{NoSource, SnapshotEncoder};
+pub(crate) use sender::SnapshotEncoder;

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use quorate_backend::ReadTxn;
 use quorate_background::{Throttle, lengthen_time_slice};
 use quorate_core::{BboltSizer, ImageError, MemberStatus, RowEncoder};
-use quorate_transport::{OpenSnapshot, OpenedSnapshot, SnapshotFormat, SnapshotSource, WantedData};
+use quorate_transport::{OpenSnapshot, OpenedSnapshot, SnapshotFormat, WantedData};
 use tracing::Span;
 
 use crate::error::Failure;
@@ -107,15 +107,6 @@ impl SnapshotEncoder {
             span: tracing::info_span!("send_snapshot"),
             _warm_up: self.warm_up.start(),
         }
-    }
-}
-
-/// Source for a `MsgSnap` that comes without its data. A node sends none.
-pub(crate) struct NoSource;
-
-impl SnapshotSource for NoSource {
-    fn open(&self, _: u64, _: bool) -> io::Result<OpenedSnapshot> {
-        Err(io::Error::other("the snapshot has no data"))
     }
 }
 

@@ -6,6 +6,7 @@ use std::io;
 use std::time::Duration;
 
 use quorate_core::ClusterMember;
+use quorate_net::Dialer;
 use quorate_tls::{ClientTls, check_own_certificate, go_error_text};
 use quorate_transport::PeerClient;
 use tokio::task::JoinSet;
@@ -90,7 +91,7 @@ fn check_connections(config: &Config, urls: Vec<String>) -> Result<(), String> {
         .build()
         .map_err(|e| format!("cannot query other members: {e}"))?;
     runtime.block_on(async {
-        let client = PeerClient::with_tls(PROBE_TIMEOUT, config.links.local_address, Some(tls));
+        let client = PeerClient::new(Dialer::default(), PROBE_TIMEOUT, config.links.local_address, Some(tls));
         let mut probes = JoinSet::new();
         for url in urls {
             let client = client.clone();

@@ -98,82 +98,6 @@ pub enum Operation<'a> {
 }
 
 impl<'a> Operation<'a> {
-    /// Returns the operation of a replicated entry, or `None` if the entry has no known request.
-    pub fn of_entry(entry: &'a pb::InternalRaftRequest) -> Option<Self> {
-        if let Some(request) = &entry.range {
-            return Some(Self::Range(request));
-        }
-        if let Some(request) = &entry.put {
-            return Some(Self::Put(request));
-        }
-        if let Some(request) = &entry.delete_range {
-            return Some(Self::DeleteRange(request));
-        }
-        if let Some(request) = &entry.txn {
-            return Some(Self::Txn(request));
-        }
-        if let Some(request) = &entry.lease_revoke {
-            return Some(Self::LeaseRevoke(LeaseId(request.id)));
-        }
-        if let Some(request) = &entry.alarm {
-            return Some(Self::Alarm(request));
-        }
-        if let Some(request) = &entry.auth_user_get {
-            return Some(Self::UserGet(&request.name));
-        }
-        if let Some(request) = &entry.auth_role_get {
-            return Some(Self::RoleGet(&request.role));
-        }
-        Self::from_simple_entry(entry)
-    }
-
-    /// Returns the operation of an entry whose permission check needs no details. The pattern names every field, so that a
-    /// new field does not compile until it is handled.
-    fn from_simple_entry(entry: &pb::InternalRaftRequest) -> Option<Self> {
-        #[rustfmt::skip]
-        let pb::InternalRaftRequest {
-            header: _, id: _, range: _, put: _, delete_range: _, txn: _, lease_revoke: _, alarm: _,
-            auth_user_get: _, auth_role_get: _,
-            compaction, lease_grant, lease_checkpoint, auth_status, authenticate,
-            auth_enable, auth_disable, auth_user_add, auth_user_delete, auth_user_change_password,
-            auth_user_grant_role, auth_user_revoke_role, auth_user_list, auth_role_list, auth_role_add,
-            auth_role_delete, auth_role_grant_permission, auth_role_revoke_permission,
-            cluster_version_set, cluster_member_attr_set, downgrade_info_set, downgrade_version_test,
-        } = entry;
-        let management = [
-            auth_enable.is_some(),
-            auth_disable.is_some(),
-            auth_user_add.is_some(),
-            auth_user_delete.is_some(),
-            auth_user_change_password.is_some(),
-            auth_user_grant_role.is_some(),
-            auth_user_revoke_role.is_some(),
-            auth_user_list.is_some(),
-            auth_role_list.is_some(),
-            auth_role_add.is_some(),
-            auth_role_delete.is_some(),
-            auth_role_grant_permission.is_some(),
-            auth_role_revoke_permission.is_some(),
-        ];
-        let internal = [
-            cluster_version_set.is_some(),
-            cluster_member_attr_set.is_some(),
-            downgrade_info_set.is_some(),
-            downgrade_version_test.is_some(),
-        ];
-        [
-            (management.contains(&true), Self::AuthManagement),
-            (compaction.is_some(), Self::Compact),
-            (lease_grant.is_some(), Self::LeaseGrant),
-            (lease_checkpoint.is_some(), Self::LeaseCheckpoint),
-            (auth_status.is_some(), Self::AuthStatus),
-            (authenticate.is_some(), Self::Authenticate),
-            (internal.contains(&true), Self::ClusterInternal),
-        ]
-        .into_iter()
-        .find_map(|(is_set, operation)| is_set.then_some(operation))
-    }
-
     /// Returns the accesses that the caller needs at this stage, in the order in which etcd checks them.
     ///
     /// `Stage::Door` is the check on the member that receives the request, and `Stage::Apply` the check on every member
@@ -454,37 +378,5 @@ mod tests {
                 Access::ReadLeaseKeys(LeaseId(-1))
             ]
         );
-    }
-
-    #[test]
-    fn log_entries_are_mapped_to_operations() {
-        let entry = |set: fn(&mut pb::InternalRaftRequest)| {
-            let mut entry = pb::InternalRaftRequest::default();
-            set(&mut entry);
-            entry
-        };
-        assert!(Operation::of_entry(&entry(|_| {})).is_none());
-        let put = entry(|e| e.put = Some(Default::default()));
-        assert!(matches!(Operation::of_entry(&put), Some(Operation::Put(_))));
-        let add = entry(|e| e.auth_user_add = Some(Default::default()));
-        assert!(matches!(
-            Operation::of_entry(&add),
-            Some(Operation::AuthManagement)
-        ));
-        let list = entry(|e| e.auth_role_list = Some(Default::default()));
-        assert!(matches!(
-            Operation::of_entry(&list),
-            Some(Operation::AuthManagement)
-        ));
-        let revoke = entry(|e| e.lease_revoke = Some(pb::LeaseRevokeRequest { id: -1 }));
-        assert!(matches!(
-            Operation::of_entry(&revoke),
-            Some(Operation::LeaseRevoke(LeaseId(-1)))
-        ));
-        let version = entry(|e| e.cluster_version_set = Some(Default::default()));
-        assert!(matches!(
-            Operation::of_entry(&version),
-            Some(Operation::ClusterInternal)
-        ));
     }
 }

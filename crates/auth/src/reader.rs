@@ -309,38 +309,7 @@ impl AuthReader {
     ///
     /// # Errors
     /// Those of [`AuthStore::authorize`](crate::AuthStore::authorize).
-    pub fn authorize(
-        &self,
-        identity: &Identity,
-        stage: Stage,
-        operation: &Operation<'_>,
-        keys_of_lease: impl Fn(LeaseId) -> Vec<Bytes>,
-    ) -> Result<(), Error> {
-        self.authorize_borrowed(identity, stage, operation, keys_of_lease)
-    }
-
-    /// Checks that the caller has the listed accesses.
-    ///
-    /// # Errors
-    /// Those of [`authorize`](Self::authorize).
-    pub fn authorize_accesses(
-        &self,
-        identity: &Identity,
-        accesses: &[Access<'_>],
-        keys_of_lease: impl Fn(LeaseId) -> Vec<Bytes>,
-    ) -> Result<(), Error> {
-        if !self.is_enabled() {
-            return Ok(());
-        }
-        authorize::authorize_accesses(&self.shared.snapshot(), identity, accesses, keys_of_lease)
-    }
-
-    /// Checks an operation like [`authorize`](Self::authorize), with keys that are borrowed and in any order.
-    ///
-    /// # Errors
-    /// Those of [`authorize`](Self::authorize).
-    #[doc(hidden)]
-    pub fn authorize_borrowed<K: IntoIterator<Item: AsRef<[u8]>>>(
+    pub fn authorize<K: IntoIterator<Item: AsRef<[u8]>>>(
         &self,
         identity: &Identity,
         stage: Stage,
@@ -357,6 +326,22 @@ impl AuthReader {
             operation,
             keys_of_lease,
         )
+    }
+
+    /// Checks that the caller has the listed accesses.
+    ///
+    /// # Errors
+    /// Those of [`authorize`](Self::authorize).
+    pub fn authorize_accesses(
+        &self,
+        identity: &Identity,
+        accesses: &[Access<'_>],
+        keys_of_lease: impl Fn(LeaseId) -> Vec<Bytes>,
+    ) -> Result<(), Error> {
+        if !self.is_enabled() {
+            return Ok(());
+        }
+        authorize::authorize_accesses(&self.shared.snapshot(), identity, accesses, keys_of_lease)
     }
 
     /// Returns true if a caller that was identified earlier may read a range now. Its token need not be valid any more.

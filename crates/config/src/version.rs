@@ -8,9 +8,6 @@ pub const ETCD_VERSION: &str = "3.7.1";
 /// The cluster version that Quorate members agree on.
 pub const CLUSTER_VERSION: &str = "3.7.0";
 
-/// The version of the storage schema that clients see.
-pub const STORAGE_VERSION: &str = "3.7.0";
-
 /// The release of this program.
 pub const RELEASE: &str = env!("CARGO_PKG_VERSION");
 

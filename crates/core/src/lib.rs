@@ -229,21 +229,17 @@ pub use driver::applier::{Applier, ApplySettings};
 pub use driver::comparison::{
     ComparisonReport, ComparisonTask, MemberComparison, SummaryProgress, TaskResult,
 };
-pub use driver::corruption_check::{
-    CorruptionMonitor, DIVERGED_MESSAGE, DigestComparison, Verdict,
-};
+pub use driver::corruption_check::{CorruptionMonitor, DIVERGED_MESSAGE, Verdict};
 pub use driver::image::{
     BACKEND_FILE, BatchPipeline, BboltEncoder, BboltSizer, BulkLoad, ImageError, Import,
     IncomingImage, InitialMember, RESTORING, ROWS_SUFFIX, RestoreConfig, Restored, RowDecoder,
     RowEncoder, RowSnapshotInfo, Sequential, SnapshotInfo, backend_path, check_image,
-    has_new_history, image_file, import_image, import_image_through, install_image,
-    install_image_with, install_rows, is_received_file, mark_new_history, new_history_path,
-    rename_received, rename_received_for_removal, restore_backup, rows_file, unmark_new_history,
+    has_new_history, image_file, import_image, import_image_through, install_image, install_rows,
+    is_received_file, mark_new_history, new_history_path, rename_received,
+    rename_received_for_removal, restore_backup, rows_file, unmark_new_history,
 };
 #[doc(hidden)]
-pub use driver::image::{
-    bump_revision, check_image_with, import_copy, restore_backup_streaming, restore_backup_through,
-};
+pub use driver::image::{bump_revision, check_image_with, import_copy};
 #[doc(hidden)]
 pub use driver::lag_watchdog::{LAG_CHECK_MS, LagWatchdog};
 #[doc(hidden)]

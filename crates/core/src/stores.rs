@@ -92,9 +92,9 @@ impl Stores {
             }
             self.lessor.iter_keys(id).take_while(move |_| fits)
         };
-        let result =
-            self.auth
-                .authorize_borrowed(identity, Stage::Apply, &request.operation(), keys_of);
+        let result = self
+            .auth
+            .authorize(identity, Stage::Apply, &request.operation(), keys_of);
         is_complete.get().then_some(result)
     }
 

@@ -240,9 +240,6 @@ impl Status {
         Code::FailedPrecondition,
         "etcdserver: too many learner members in cluster",
     );
-    /// `etcdserver: cluster ID mismatch`
-    pub const CLUSTER_ID_MISMATCH: Status =
-        Status::fixed(Code::FailedPrecondition, "etcdserver: cluster ID mismatch");
     /// `etcdserver: request is too large`
     pub const REQUEST_TOO_LARGE: Status =
         Status::fixed(Code::InvalidArgument, "etcdserver: request is too large");
@@ -326,9 +323,6 @@ impl Status {
     /// `etcdserver: leader changed`
     pub const LEADER_CHANGED: Status =
         Status::fixed(Code::Unavailable, "etcdserver: leader changed");
-    /// `etcdserver: not capable`
-    pub const NOT_CAPABLE: Status =
-        Status::fixed(Code::FailedPrecondition, "etcdserver: not capable");
     /// `etcdserver: server stopped`
     pub const STOPPED: Status = Status::fixed(Code::Unavailable, "etcdserver: server stopped");
     /// Refusal after which etcd's client repeats even a write at its next endpoint. The request was not applied.
@@ -391,13 +385,6 @@ impl Status {
         Code::FailedPrecondition,
         "etcdserver: cluster has a downgrade job in progress",
     );
-    /// `etcdserver: no inflight downgrade job`
-    pub const NO_INFLIGHT_DOWNGRADE: Status = Status::fixed(
-        Code::FailedPrecondition,
-        "etcdserver: no inflight downgrade job",
-    );
-    /// `etcdserver: request canceled`
-    pub const CANCELED: Status = Status::fixed(Code::Canceled, "etcdserver: request canceled");
     /// `etcdserver: context deadline exceeded`
     pub const DEADLINE_EXCEEDED: Status = Status::fixed(
         Code::DeadlineExceeded,
@@ -421,11 +408,6 @@ impl Status {
     /// Status of a password that is too long for bcrypt.
     pub const PASSWORD_TOO_LONG: Status =
         Status::fixed(Code::Unknown, "bcrypt: password length exceeds 72 bytes");
-    /// Status of a login on a member that can verify tokens but not sign them.
-    pub const VERIFY_ONLY: Status = Status::fixed(
-        Code::Unknown,
-        "auth: token signing attempted with verify-only key",
-    );
     /// Status of a wait for a lock whose key was deleted, usually with its lease.
     pub const SESSION_EXPIRED: Status = Status::fixed(Code::Unknown, "mutex: session is expired");
     /// Status of a request to an election without a leader.
@@ -457,8 +439,6 @@ impl Status {
         Code::Internal,
         "cardinality violation: received multiple request messages for non-client-streaming RPC",
     );
-    /// Status of a health watch whose client went away.
-    pub const STREAM_ENDED: Status = Status::fixed(Code::Canceled, "Stream has ended.");
     /// Status of a call rejected because its client has stopped sending it while others wait for its memory.
     pub const UNFINISHED_REQUESTS: Status =
         Status::fixed(Code::ResourceExhausted, "etcdserver: too many requests");

@@ -150,32 +150,18 @@ impl Store {
         request: &PutRequest,
         lease_exists: impl Fn(i64) -> bool,
     ) -> Result<PutResult, Error> {
-        self.put_within(txn, request, lease_exists, Some(ReadLimit::NONE))
-            .map(|written| written.result)
-    }
-
-    /// Writes a key like [`Store::put`], but reads data for the response only within `response_limit`; the write happens even
-    /// if that is exceeded. With `None`, no data is read, because no client waits for the response.
-    ///
-    /// # Errors
-    /// Same as [`Store::put`].
-    pub fn put_within(
-        &mut self,
-        txn: &mut ApplyTxn,
-        request: &PutRequest,
-        lease_exists: impl Fn(i64) -> bool,
-        response_limit: Option<ReadLimit>,
-    ) -> Result<WriteResult<PutResult>, Error> {
         self.put_metered(
             txn,
             &WorkMeter::unlimited(),
             request,
             lease_exists,
-            response_limit,
+            Some(ReadLimit::NONE),
         )
+        .map(|written| written.result)
     }
 
-    /// Writes a key like [`Store::put_within`], and counts the work.
+    /// Writes a key like [`Store::put`], and counts the work. It reads data for the response only within `response_limit`; the write
+    /// happens even if that is exceeded. With `None`, no data is read, because no client waits for the response.
     ///
     /// # Errors
     /// Also [`Error::Interrupted`]. Nothing has changed then.
@@ -209,24 +195,11 @@ impl Store {
         txn: &mut ApplyTxn,
         request: &DeleteRangeRequest,
     ) -> Result<DeleteResult, Error> {
-        self.delete_range_within(txn, request, Some(ReadLimit::NONE))
+        self.delete_range_metered(txn, &WorkMeter::unlimited(), request, Some(ReadLimit::NONE))
             .map(|written| written.result)
     }
 
-    /// Deletes keys like [`Store::delete_range`]. `response_limit` limits the data for the response, as in [`Store::put_within`].
-    ///
-    /// # Errors
-    /// Same as [`Store::delete_range`].
-    pub fn delete_range_within(
-        &mut self,
-        txn: &mut ApplyTxn,
-        request: &DeleteRangeRequest,
-        response_limit: Option<ReadLimit>,
-    ) -> Result<WriteResult<DeleteResult>, Error> {
-        self.delete_range_metered(txn, &WorkMeter::unlimited(), request, response_limit)
-    }
-
-    /// Deletes keys like [`Store::delete_range_within`], and counts the work.
+    /// Deletes keys like [`Store::delete_range`], with the meter and the limit of [`Store::put_metered`].
     ///
     /// # Errors
     /// Also [`Error::Interrupted`]. Nothing has changed then.
@@ -278,34 +251,20 @@ impl Store {
         request: &TxnRequest,
         lease_exists: impl Fn(i64) -> bool,
     ) -> Result<TxnResult, Error> {
-        self.txn_within(txn, request, lease_exists, Some(ReadLimit::NONE))
-            .map(|written| written.result)
-    }
-
-    /// Runs a transaction like [`Store::txn`]. `response_limit` limits the data for the response, as in [`Store::put_within`].
-    /// It covers all operations together, including nested ones.
-    ///
-    /// # Errors
-    /// Same as [`Store::txn`].
-    pub fn txn_within(
-        &mut self,
-        txn: &mut ApplyTxn,
-        request: &TxnRequest,
-        lease_exists: impl Fn(i64) -> bool,
-        response_limit: Option<ReadLimit>,
-    ) -> Result<WriteResult<TxnResult>, Error> {
         let meter = WorkMeter::unlimited();
         self.txn_metered(
             txn,
             &meter,
             request,
             lease_exists,
-            response_limit,
+            Some(ReadLimit::NONE),
             &mut None,
         )
+        .map(|written| written.result)
     }
 
-    /// Runs a transaction like [`Store::txn_within`], and counts the work. Continues `partial` if there is one.
+    /// Runs a transaction like [`Store::txn`], with the meter and the limit of [`Store::put_metered`]. The limit covers all operations
+    /// together, including nested ones. Continues `partial` if there is one.
     ///
     /// # Errors
     /// Also [`Error::Interrupted`]. The finished operations are then in the index and in `partial`, but not in `txn`, so the earlier
@@ -358,22 +317,6 @@ impl Store {
             responses,
             changes,
         })
-    }
-
-    /// Runs a transaction like [`Store::txn`], but reads no data for the response. Use it on members where no client waits.
-    ///
-    /// Source: etcd v3.7.1 `server/etcdserver/txn/txn.go` `skipRangeExecution`.
-    ///
-    /// # Errors
-    /// Same as [`Store::txn`].
-    pub fn txn_without_responses(
-        &mut self,
-        txn: &mut ApplyTxn,
-        request: &TxnRequest,
-        lease_exists: impl Fn(i64) -> bool,
-    ) -> Result<TxnResult, Error> {
-        self.txn_within(txn, request, lease_exists, None)
-            .map(|written| written.result)
     }
 
     /// Moves the compact revision. Readers see it after [`Store::publish`]. The returned job removes the compacted revisions.

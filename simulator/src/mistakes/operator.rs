@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_core::{
-    HasStarted as _, InitialMember, LineageSummary, MemberChange, RestoreConfig, backend_path,
-    restore_backup_streaming,
+    HasStarted as _, InitialMember, LineageSummary, MemberChange, RestoreConfig, Sequential,
+    backend_path, restore_backup,
 };
 use quorate_disk::{CrashPolicy, Disk, SimDisk};
 use quorate_node::data_dir::{Content, REPLACED_FILE};
@@ -280,7 +280,12 @@ impl Run {
             log: self.hosts[&number].machine.limits.wal_options(),
             ..RestoreConfig::default()
         };
-        restore_backup_streaming(&(Arc::new(disk.clone()) as Arc<dyn Disk>), &restore).ok()?;
+        restore_backup(
+            &(Arc::new(disk.clone()) as Arc<dyn Disk>),
+            &restore,
+            &mut Sequential,
+        )
+        .ok()?;
         self.restores += 1;
         Some(disk)
     }

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use quorate_core::{
-    BboltEncoder, ImageHash, InitialMember, Member, RestoreConfig, Settings,
-    restore_backup_streaming,
+    BboltEncoder, ImageHash, InitialMember, Member, RestoreConfig, Sequential, Settings,
+    restore_backup,
 };
 use quorate_disk::{CrashPolicy, Disk, SimDisk};
 use quorate_mvcc::Reader;
@@ -111,7 +111,8 @@ impl Machine {
             log: self.limits.wal_options(),
             ..RestoreConfig::default()
         };
-        let restored = restore_backup_streaming(&disk, &restore).map_err(|e| e.to_string())?;
+        let restored =
+            restore_backup(&disk, &restore, &mut Sequential).map_err(|e| e.to_string())?;
         let options = bootstrap::Options {
             data_dir: PathBuf::from(RESTORED_DIR),
             start: Start::Restart,

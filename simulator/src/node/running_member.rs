@@ -215,7 +215,7 @@ impl RunningMember {
     ) -> Result<Stores, String> {
         let restored = self
             .snapshot_dir
-            .install_with(install.index, &mut Batches(self.import_rows))
+            .install(install.index, &mut Batches(self.import_rows))
             .map_err(|e| e.to_string())
             .and_then(|backend| {
                 backend.set_thresholds(self.backend_thresholds);

@@ -112,7 +112,7 @@ impl LongWrite {
     fn check(mut self, auth: &AuthReader) -> LongWriteResult {
         let keys_of = |id| self.leases.get(&id).into_iter().flat_map(KeySnapshot::iter);
         let operation = self.request.operation();
-        let permission = auth.authorize_borrowed(&self.identity, Stage::Apply, &operation, keys_of);
+        let permission = auth.authorize(&self.identity, Stage::Apply, &operation, keys_of);
         self.progress.permission = Some(permission);
         let key_count: usize = self.leases.values().map(KeySnapshot::key_count).sum();
         LongWriteResult {

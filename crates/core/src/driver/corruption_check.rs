@@ -24,60 +24,6 @@ pub enum Verdict {
     Unknown(Vec<MemberId>),
 }
 
-/// A comparison of this leader with the other members, each at its own applied index. Only if one differs, all members
-/// are compared at one index: the lowest with a known difference.
-#[derive(Clone, Debug)]
-pub struct DigestComparison {
-    own: MemberId,
-    members: usize,
-    /// Number of members that could be compared at their own index.
-    compared: usize,
-    /// Lowest index at which a member differs.
-    first_mismatch: Option<u64>,
-}
-
-impl DigestComparison {
-    /// Creates a comparison for a cluster with this number of members.
-    #[must_use]
-    pub fn new(own: MemberId, members: usize) -> Self {
-        Self {
-            own,
-            members,
-            compared: 0,
-            first_mismatch: None,
-        }
-    }
-
-    /// Compares the digests of this member (`own`) and of another one (`theirs`) at `index`, which the other one has
-    /// applied. Remembers the lowest index with a difference.
-    pub fn add_digest(&mut self, index: u64, own: u64, theirs: u64) {
-        self.compared += 1;
-        if own != theirs {
-            let lowest = self.first_mismatch.unwrap_or(index);
-            self.first_mismatch = Some(lowest.min(index));
-        }
-    }
-
-    /// Returns the index at which all members must be compared, or `None` if none differs.
-    #[must_use]
-    pub fn compare_index(&self) -> Option<u64> {
-        self.first_mismatch
-    }
-
-    /// Decides which members have diverged. `own` and `others` are the digests at [`Self::compare_index`] of this
-    /// member and of the members that responded. Without a majority, returns `Agreed` if fewer members responded than
-    /// were compared before.
-    pub fn verdict(&self, own: u64, others: impl IntoIterator<Item = (MemberId, u64)>) -> Verdict {
-        let mut digests = vec![(self.own, own)];
-        digests.extend(others);
-        match majority_verdict(self.own, &digests, self.members) {
-            // A member that has not responded yet may give one side the majority.
-            Verdict::Unknown(_) if digests.len() <= self.compared => Verdict::Agreed,
-            verdict => verdict,
-        }
-    }
-}
-
 /// Results of the last comparisons.
 #[derive(Debug, Default)]
 pub struct CorruptionMonitor {
@@ -144,10 +90,7 @@ mod tests {
         let ids = (1..).map(MemberId);
         let known: Vec<_> = ids.zip(digests.iter().copied()).collect();
         let known: Vec<_> = known.into_iter().filter(|(_, d)| *d != 0).collect();
-        let mut comparison = DigestComparison::new(MemberId(1), digests.len());
-        comparison.add_digest(5, digests[0], 0);
-        let others = known.into_iter().skip(1);
-        comparison.verdict(digests[0], others)
+        majority_verdict(MemberId(1), &known, digests.len())
     }
 
     #[test]
@@ -189,28 +132,5 @@ mod tests {
         // A persistent difference is reported again, but not after every comparison.
         assert_eq!(monitor.confirm(others(2)), None);
         assert_eq!(monitor.confirm(others(2)), Some(others(2)));
-    }
-
-    #[test]
-    fn members_are_compared_at_first_index_with_difference() {
-        let mut comparison = DigestComparison::new(MemberId(1), 3);
-        assert_eq!(comparison.compare_index(), None);
-        comparison.add_digest(9, 5, 6);
-        comparison.add_digest(8, 4, 4);
-        assert_eq!(comparison.compare_index(), Some(9));
-        comparison.add_digest(7, 3, 4);
-        assert_eq!(comparison.compare_index(), Some(7));
-    }
-
-    #[test]
-    fn no_difference_is_reported_until_all_members_respond() {
-        let mut comparison = DigestComparison::new(MemberId(1), 3);
-        comparison.add_digest(9, 7, 8);
-        comparison.add_digest(9, 7, 7);
-        let two = (MemberId(2), 8);
-        let three = (MemberId(3), 7);
-        assert_eq!(comparison.verdict(7, [two]), Verdict::Agreed);
-        let found = comparison.verdict(7, [two, three]);
-        assert_eq!(found, Verdict::Others(vec![MemberId(2)]));
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorate_backend::{Backend, Table};
 use quorate_core::{
     Applier, ApplyError, BboltEncoder, CommittedEntry, FEEDS_MAX, FeedError, FeedId, IncomingImage,
-    Member, MemberChange, Request, Stores, Submission, SubmitResult, install_image,
+    Member, MemberChange, Request, Sequential, Stores, Submission, SubmitResult, install_image,
 };
 use quorate_disk::{CrashPolicy, Disk, SimDisk};
 use quorate_proto::raftpb::{self, MessageType};
@@ -102,7 +102,7 @@ fn copy_of(harness: &Harness) -> Applier {
     let mut image = IncomingImage::begin(&disk, dir, 0).unwrap();
     image.append(&bytes).unwrap();
     image.persist(index).unwrap();
-    let backend = install_image(&disk, dir, index, Default::default()).unwrap();
+    let backend = install_image(&disk, dir, index, Default::default(), &mut Sequential).unwrap();
     Applier::new(restore(&backend), false)
 }
 

@@ -1,5 +1,6 @@
 //! Tests of reads that exceed their limit.
 
+use quorate_mvcc::WorkMeter;
 use quorate_mvcc::{Error, RangeStreamOptions, ReadLimit, may_read_much};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{Compare, PutRequest, RangeRequest, TxnRequest};
@@ -160,9 +161,23 @@ fn write_is_applied_even_if_response_is_too_large() {
     let written = |answer: Option<ReadLimit>| {
         let mut db = filled();
         let result = db.apply(|store, txn| {
-            let txn_gave = store.txn_within(txn, &request, lease_exists, answer)?;
-            let delete_gave = store.delete_range_within(txn, &deletion, answer)?;
-            let put_gave = store.put_within(txn, &replaced, lease_exists, answer)?;
+            let txn_gave = store.txn_metered(
+                txn,
+                &WorkMeter::unlimited(),
+                &request,
+                lease_exists,
+                answer,
+                &mut None,
+            )?;
+            let delete_gave =
+                store.delete_range_metered(txn, &WorkMeter::unlimited(), &deletion, answer)?;
+            let put_gave = store.put_metered(
+                txn,
+                &WorkMeter::unlimited(),
+                &replaced,
+                lease_exists,
+                answer,
+            )?;
             Ok::<_, Error>((txn_gave, delete_gave, put_gave))
         });
         let (txn_gave, delete_gave, put_gave) = result.unwrap();

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use prost::Message;
 use quorate_backend::{Revision, Table};
+use quorate_mvcc::WorkMeter;
 use quorate_mvcc::{Error, Options, Reader, Store, WatchCreate, WatchHub, WatchOptions};
 use quorate_proto::etcdserverpb::compare::TargetUnion;
 use quorate_proto::etcdserverpb::request_op::Request;
@@ -517,7 +518,18 @@ fn txn_without_responses_has_same_effect() {
     let mut without = filled();
     let answered = with.txn(&request).unwrap();
     let dropped = without
-        .apply(|store, txn| store.txn_without_responses(txn, &request, lease_exists))
+        .apply(|store, txn| {
+            store
+                .txn_metered(
+                    txn,
+                    &WorkMeter::unlimited(),
+                    &request,
+                    lease_exists,
+                    None,
+                    &mut None,
+                )
+                .map(|written| written.result)
+        })
         .unwrap();
     assert_eq!(
         (dropped.revision, &dropped.changes),

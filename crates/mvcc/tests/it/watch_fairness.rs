@@ -1,5 +1,6 @@
 //! Delivery continues for every watcher, whatever the others need.
 
+use quorate_mvcc::WorkMeter;
 use quorate_mvcc::{History, Options, StreamId, WatchCreate, WatchHub, WatchOptions};
 
 use crate::harness::{Db, bytes};
@@ -138,7 +139,7 @@ fn file_reads_hold_up_only_the_streams_that_need_them() {
     let creates = [with_prev.clone(), with_prev, from("a", 2), from("a", 0)];
     let streams = creates.map(|create| open(&mut hub, create));
     let put = crate::harness::put("a", "new");
-    db.apply(|store, txn| store.put_within(txn, &put, |_| false, None))
+    db.apply(|store, txn| store.put_metered(txn, &WorkMeter::unlimited(), &put, |_| false, None))
         .unwrap();
     hub.advance().unwrap();
     hub.request_progress(streams[0]);

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_disk::CrashPolicy;
+use quorate_mvcc::WorkMeter;
 use quorate_mvcc::{
     CompactionJob, CompactionProgress, DeferredResponse, Error, FileRead, Options, Reader,
     ResponsePart, StreamId, WatchCreate, WatchHub, WatchOptions, WatchResponse,
@@ -560,7 +561,7 @@ fn damaged_previous_value_is_left_out_of_its_event() {
     };
     hub.create(stream, create);
     let put = crate::harness::put("big", "new");
-    db.apply(|store, txn| store.put_within(txn, &put, |_| false, None))
+    db.apply(|store, txn| store.put_metered(txn, &WorkMeter::unlimited(), &put, |_| false, None))
         .unwrap();
     while hub.advance().unwrap() {}
     assert_eq!(decode(&hub.take(stream, usize::MAX)[1])[0].prev_kv, None);

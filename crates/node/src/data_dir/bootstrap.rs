@@ -6,9 +6,10 @@ use std::sync::Arc;
 use lost_log::{adopt_database, begin_after_database, continue_short_log};
 use prost::Message as _;
 use quorate_backend::{Backend, COPY_SUFFIX};
+use quorate_core::Sequential;
 use quorate_core::{
     BACKEND_FILE, Cluster, ClusterMember, RecoveredLog, Stores, image_file, is_received_file,
-    mark_new_history, received_file,
+    mark_new_history, rows_file,
 };
 use quorate_disk::replace::remove_leftovers;
 use quorate_disk::{Disk, File, OpenMode, create_dir_durable};
@@ -277,14 +278,16 @@ fn open_backend(snapshot_dir: &SnapshotDir, recovered: &Recovered) -> Result<Bac
             "snapshot-index" = mark,
             "Skipping snapshot backend"
         );
-    } else if has(received_file(mark))? || has(image_file(mark))? {
+    } else if has(rows_file(mark))? || has(image_file(mark))? {
         tracing::info!(
             "consistent-index" = applied,
             "snapshot-index" = mark,
             "Recovering from snapshot backend"
         );
         drop(backend);
-        backend = snapshot_dir.install(mark).map_err(Error::Install)?;
+        backend = snapshot_dir
+            .install(mark, &mut Sequential)
+            .map_err(Error::Install)?;
     }
     let names = snapshot_dir.disk.read_dir(&snapshot_dir.snap_dir);
     for name in names.map_err(disk_error("list", &snapshot_dir.snap_dir))? {

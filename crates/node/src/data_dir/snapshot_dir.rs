@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use quorate_backend::{Backend, Table};
 use quorate_core::{
-    BatchPipeline, Cluster, ClusterMember, ImageError, ROWS_SUFFIX, Sequential, image_file,
-    install_image_with, install_rows, rename_received, rename_received_for_removal, rows_file,
+    BatchPipeline, Cluster, ClusterMember, ImageError, ROWS_SUFFIX, image_file, install_image,
+    install_rows, rename_received, rename_received_for_removal, rows_file,
     update_snapshot_metadata,
 };
 use quorate_disk::Disk;
@@ -52,21 +52,13 @@ impl SnapshotDir {
         }
     }
 
-    /// Replaces the database by a received snapshot, and opens it. The snapshot is an image, or a database that was
-    /// built from rows as they arrived.
+    /// Replaces the database by a received snapshot, and opens it. The snapshot is an image, whose rows pass through `pipeline`, or a
+    /// database that was built from rows as they arrived.
     ///
     /// # Errors
-    /// The same as for [`install_image_with`].
-    pub fn install(&self, index: u64) -> Result<Backend, ImageError> {
-        self.install_with(index, &mut Sequential)
-    }
-
-    /// Does the same as [`Self::install`], but passes the rows of an image through a pipeline.
-    ///
-    /// # Errors
-    /// The same as for [`install_image_with`].
+    /// The same as for [`install_image`].
     #[doc(hidden)]
-    pub fn install_with(
+    pub fn install(
         &self,
         index: u64,
         pipeline: &mut dyn BatchPipeline,
@@ -74,7 +66,7 @@ impl SnapshotDir {
         if let Some(backend) = install_rows(&self.disk, &self.snap_dir, index, self.options)? {
             return Ok(backend);
         }
-        install_image_with(&self.disk, &self.snap_dir, index, self.options, pipeline)
+        install_image(&self.disk, &self.snap_dir, index, self.options, pipeline)
     }
 
     /// Returns the format of a received snapshot; `None` if there is none with that index.

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_core::{
-    BACKEND_FILE, InitialMember, RestoreConfig, backend_path, mark_new_history,
-    restore_backup_streaming,
+    BACKEND_FILE, InitialMember, RestoreConfig, Sequential, backend_path, mark_new_history,
+    restore_backup,
 };
 use quorate_disk::{Disk, create_dir_durable, remove_tree};
 
@@ -83,7 +83,7 @@ impl Restore {
                 bump_revision,
                 ..self.member.clone()
             };
-            let restored = restore_backup_streaming(&self.disk, &member);
+            let restored = restore_backup(&self.disk, &member, &mut Sequential);
             restored.map_err(|error| self.failure(&error))
         });
         if restored.is_err() {

@@ -22,12 +22,12 @@ pub use new_history_marker::{
     has_new_history, mark_new_history, new_history_path, unmark_new_history,
 };
 pub use received::{
-    BulkLoad, IncomingImage, ROWS_SUFFIX, image_file, install_image, install_image_with,
-    install_rows, is_received_file, rename_received, rename_received_for_removal, rows_file,
+    BulkLoad, IncomingImage, ROWS_SUFFIX, image_file, install_image, install_rows,
+    is_received_file, rename_received, rename_received_for_removal, rows_file,
 };
 pub use restore::{
     BACKEND_FILE, InitialMember, RESTORING, RestoreConfig, Restored, backend_path, bump_revision,
-    import_copy, restore_backup, restore_backup_streaming, restore_backup_through,
+    import_copy, restore_backup,
 };
 pub use row_format::{RowDecoder, RowEncoder, RowSnapshotInfo};
 

@@ -24,7 +24,7 @@ use quorate_snap::{HashStatus, ImageHash, ImageReader};
 
 use super::error::io_error_at;
 use super::import::import_image_with;
-use super::{BACKEND_FILE, BatchPipeline, ImageError, Import, RowSnapshotInfo, Sequential};
+use super::{BACKEND_FILE, BatchPipeline, ImageError, Import, RowSnapshotInfo};
 use crate::{DIGEST_KEY, digest_of_row};
 
 /// Suffix of a database loaded from a received snapshot, until it is installed or deleted. The names of unfinished
@@ -309,7 +309,10 @@ pub fn rename_received_for_removal(
 /// Creates a database from a received image, replaces the current one with it, and opens it. The image must end with
 /// its hash ([`ImageHash`](crate::ImageHash)), because nothing else would detect a flipped bit.
 ///
-/// The old database may be open. Its existing handles continue to work.
+/// The old database may be open. Its existing handles continue to work. The rows move through `pipeline`, which may use more threads.
+///
+/// A file left by an interrupted attempt is deleted first. An image whose state is older than `index` is rejected. The
+/// database's name may be a symbolic link, so it is resolved, and the new file replaces its target.
 ///
 /// # Errors
 /// Returns an error if the image is damaged or the new database cannot be written. The image then still exists, unless the
@@ -318,22 +321,6 @@ pub fn rename_received_for_removal(
 /// # Durability
 /// After a crash there is the image or the whole new database. The image is deleted when this function returns.
 pub fn install_image(
-    disk: &Arc<dyn Disk>,
-    snap_dir: &Path,
-    index: u64,
-    options: quorate_backend::Options,
-) -> Result<Backend, ImageError> {
-    install_image_with(disk, snap_dir, index, options, &mut Sequential)
-}
-
-/// Does the same as [`install_image`], but moves the rows through `pipeline`, which may use more threads.
-///
-/// A file left by an interrupted attempt is deleted first. An image whose state is older than `index` is rejected. The
-/// database's name may be a symbolic link, so it is resolved, and the new file replaces its target.
-///
-/// # Errors
-/// Returns the errors of [`install_image`].
-pub fn install_image_with(
     disk: &Arc<dyn Disk>,
     snap_dir: &Path,
     index: u64,

@@ -11,7 +11,7 @@ use quorate_proto::{ClusterId, MemberId, Version, leasepb, raftpb};
 use quorate_snap::{HashStatus, ImageReader, Snapshot, SnapshotId, Snapshotter};
 use quorate_wal::{Batch, HardState, SnapshotMark, Wal};
 
-use super::check::{STORAGE_VERSION_KEY, check_rows};
+use super::check::STORAGE_VERSION_KEY;
 use super::error::io_error_at;
 use super::import::{BatchPipeline, finish_import, import_image_with, load_rows};
 use super::new_history_marker::mark_new_history;
@@ -79,11 +79,14 @@ pub struct Restored {
 /// Creates a data directory from a backup. It keeps keys, leases, users, roles, alarms and the cluster version, and has
 /// new members.
 ///
-/// The whole backup is checked before any of it is written. Run the restore once for each member of the new cluster,
+/// The hash of the backup is checked first, and its pages and rows while they pass through `pipeline`. The copy of a rejected backup is
+/// removed, and never gets the name of a database.
+///
+/// Run the restore once for each member of the new cluster,
 /// with the same backup and the same members.
 ///
-/// Source: etcd v3.7.1 etcdutl/snapshot/v3_snapshot.go `Restore`. Differs from etcd: the backup is checked first,
-/// so that a damaged one leaves no files. The log starts after the initial entries instead of repeating them.
+/// Source: etcd v3.7.1 etcdutl/snapshot/v3_snapshot.go `Restore`. Differs from etcd: a damaged backup
+/// leaves no files. The log starts after the initial entries instead of repeating them.
 ///
 /// # Errors
 /// See [`ImageError`]. [`ImageError::Io`], [`ImageError::Backend`] and [`ImageError::Wal`] may leave an unfinished
@@ -95,59 +98,14 @@ pub struct Restored {
 pub fn restore_backup(
     disk: &Arc<dyn Disk>,
     restore: &RestoreConfig,
-) -> Result<Restored, ImageError> {
-    restore_checked(disk, restore, Check::BeforeCopy, &mut Sequential)
-}
-
-/// Does the same as [`restore_backup`], but checks only the hash first, and the pages and rows while it copies them. That saves a pass
-/// over the backup. The copy of a rejected backup is removed, and never gets the name of a database.
-///
-/// # Errors
-/// Those of [`restore_backup`].
-#[doc(hidden)]
-pub fn restore_backup_streaming(
-    disk: &Arc<dyn Disk>,
-    restore: &RestoreConfig,
-) -> Result<Restored, ImageError> {
-    restore_backup_through(disk, restore, &mut Sequential)
-}
-
-/// Does the same as [`restore_backup_streaming`], and passes the rows through `pipeline`.
-///
-/// # Errors
-/// Those of [`restore_backup`].
-#[doc(hidden)]
-pub fn restore_backup_through(
-    disk: &Arc<dyn Disk>,
-    restore: &RestoreConfig,
-    pipeline: &mut dyn BatchPipeline,
-) -> Result<Restored, ImageError> {
-    restore_checked(disk, restore, Check::DuringCopy, pipeline)
-}
-
-/// Time at which a restore first checks the pages and rows of its backup.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Check {
-    BeforeCopy,
-    DuringCopy,
-}
-
-fn restore_checked(
-    disk: &Arc<dyn Disk>,
-    restore: &RestoreConfig,
-    check: Check,
     pipeline: &mut dyn BatchPipeline,
 ) -> Result<Restored, ImageError> {
     let initial_cluster = InitialCluster::from_config(restore)?;
     check_directories(&**disk, restore)?;
     // The marker comes first, because no member may start on the directory while the backup is read.
     let marker = Marker::create(&**disk, &restore.data_dir)?;
-    let written = open_backup(disk, restore).and_then(|backup| {
-        if check == Check::BeforeCopy {
-            check_rows(&*backup, &mut |_| {})?;
-        }
-        write_backend(disk, restore, &*backup, &initial_cluster, pipeline)
-    });
+    let written = open_backup(disk, restore)
+        .and_then(|backup| write_backend(disk, restore, &*backup, &initial_cluster, pipeline));
     // A rejected backup leaves no files behind.
     let revision = written.inspect_err(|_| marker.cancel())?;
     mark_new_history(&**disk, &restore.data_dir).map_err(io_error_at(&restore.data_dir))?;

@@ -198,7 +198,7 @@ fn restored_backup_has_new_members_and_old_data() {
     let old = sample(&disk);
     store(&*disk, &append_hash(&export(&old)));
     let restore = restore_of_three("b");
-    let restored = restore_backup(&disk, &restore).unwrap();
+    let restored = restore_backup(&disk, &restore, &mut Sequential).unwrap();
     assert_eq!(restored.revision, 304);
 
     let backend = open(&disk, "/new/dir/member/snap/quorate.db");
@@ -246,7 +246,7 @@ fn restored_backup_has_new_members_and_old_data() {
     let snapshot = snapshotter.load_newest().unwrap().snapshot.unwrap();
     assert_eq!((snapshot.id.term, snapshot.id.index), (1, 3));
     assert!(matches!(
-        restore_backup(&disk, &restore),
+        restore_backup(&disk, &restore, &mut Sequential),
         Err(ImageError::NotEmpty(_))
     ));
 }
@@ -259,7 +259,12 @@ fn restore_writes_bumped_revision_and_marks_it_compacted() {
     restore.skip_hash_check = true;
     restore.bump_revision = Some(1_000);
     restore.wal_dir = Some("/log/here".into());
-    assert_eq!(restore_backup(&disk, &restore).unwrap().revision, 1_304);
+    assert_eq!(
+        restore_backup(&disk, &restore, &mut Sequential)
+            .unwrap()
+            .revision,
+        1_304
+    );
     let backend = open(&disk, "/new/dir/member/snap/quorate.db");
     let newest = Revision::new(1_304, 0);
     assert_eq!(backend.value(newest).unwrap().unwrap(), "");
@@ -273,18 +278,18 @@ fn restore_writes_bumped_revision_and_marks_it_compacted() {
     assert!(disk.exists(Path::new("/log/here")).unwrap());
     restore.data_dir = "/other".into();
     assert!(matches!(
-        restore_backup(&disk, &restore),
+        restore_backup(&disk, &restore, &mut Sequential),
         Err(ImageError::WalDirExists(_))
     ));
     restore.wal_dir = None;
     restore.bump_revision = Some(u64::MAX);
     assert!(matches!(
-        restore_backup(&disk, &restore),
+        restore_backup(&disk, &restore, &mut Sequential),
         Err(ImageError::RevisionOverflow)
     ));
     restore.name = "x".to_owned();
     assert!(matches!(
-        restore_backup(&disk, &restore),
+        restore_backup(&disk, &restore, &mut Sequential),
         Err(ImageError::UnknownMember(_))
     ));
 }
@@ -299,7 +304,7 @@ fn restore_treats_directory_with_only_lost_found_as_empty() {
     for dir in [restore.data_dir.as_path(), Path::new("/log")] {
         disk.create_dir_all(&dir.join("lost+found")).unwrap();
     }
-    restore_backup(&disk, &restore).unwrap();
+    restore_backup(&disk, &restore, &mut Sequential).unwrap();
     assert_eq!(
         disk.read_dir(&restore.data_dir).unwrap(),
         ["lost+found", "member"]
@@ -314,7 +319,7 @@ fn restore_that_is_interrupted_in_its_check_leaves_a_mark() {
     store(&*disk, &append_hash(&export(&sample(&new_disk()))));
     let restore = restore_of_three("a");
     sim.power_off_before(OperationKind::Read, 0);
-    restore_backup(&disk, &restore).unwrap_err();
+    restore_backup(&disk, &restore, &mut Sequential).unwrap_err();
     let after = sim.crash(&CrashPolicy::KeepNone);
     assert_eq!(after.list(&restore.data_dir).unwrap(), [RESTORING]);
 }
@@ -335,7 +340,10 @@ fn damaged_backups_are_rejected_and_write_nothing() {
     let restore = restore_of_three("a");
     let refuse = |bytes: &[u8], what: &str| {
         store(&*disk, bytes);
-        assert!(restore_backup(&disk, &restore).is_err(), "{what}");
+        assert!(
+            restore_backup(&disk, &restore, &mut Sequential).is_err(),
+            "{what}"
+        );
         assert!(!disk.exists(Path::new("/new")).unwrap(), "{what}");
     };
     for at in 0..whole.len() {
@@ -348,7 +356,7 @@ fn damaged_backups_are_rejected_and_write_nothing() {
     }
     refuse(&[&whole[..], b"more"].concat(), "longer");
     store(&*disk, &whole);
-    restore_backup(&disk, &restore).unwrap();
+    restore_backup(&disk, &restore, &mut Sequential).unwrap();
     let mut stored = vec![0; whole.len()];
     let file = disk.open(Path::new(IMAGE), OpenMode::Read).unwrap();
     read_exact_at(&*file, &mut stored, 0).unwrap();
@@ -381,16 +389,17 @@ fn both_restores_reject_the_same_pages_and_leave_no_files() {
             continue;
         }
         rejections += 1;
-        for restore_with in [restore_backup, restore_backup_streaming] {
-            assert!(restore_with(&disk, &restore).is_err(), "byte {page}");
-            assert!(!disk.exists(Path::new("/new")).unwrap(), "byte {page}");
-        }
+        assert!(
+            restore_backup(&disk, &restore, &mut Sequential).is_err(),
+            "byte {page}"
+        );
+        assert!(!disk.exists(Path::new("/new")).unwrap(), "byte {page}");
     }
     assert!(rejections > 5, "{rejections}");
 }
 
 #[test]
-fn streaming_restore_saves_one_pass_over_the_rows() {
+fn restore_reads_the_rows_only_once_after_the_hash() {
     let count_reads = |restore: &dyn Fn(&Arc<dyn Disk>)| {
         let (sim, disk, image) = disk_with_sample();
         store(&*disk, &append_hash(&image));
@@ -406,7 +415,7 @@ fn streaming_restore_saves_one_pass_over_the_rows() {
         image.check().unwrap();
     });
     let streaming = count_reads(&|disk| {
-        restore_backup_streaming(disk, &restore_of_three("a")).unwrap();
+        restore_backup(disk, &restore_of_three("a"), &mut Sequential).unwrap();
     });
     assert_eq!(streaming, hash_and_check);
 }

@@ -10,8 +10,7 @@ use std::{fs, io};
 
 use quorate_backend::TableRow;
 use quorate_core::{
-    BatchPipeline, ImageError, RestoreConfig, Restored, humanized, member_id,
-    restore_backup_through,
+    BatchPipeline, ImageError, RestoreConfig, Restored, humanized, member_id, restore_backup,
 };
 use quorate_disk::{Disk, RealDisk};
 use quorate_etcd_data::{Directories, kept_files, link_database, to_etcd};
@@ -115,7 +114,7 @@ fn run(disk: &Arc<dyn Disk>, restore: &RestoreConfig) -> Result<Restored, Failur
     let dirs = [Some(&restore.data_dir), restore.wal_dir.as_ref()];
     let before: Vec<DirContents<'_>> = dirs.into_iter().flatten().map(DirContents::read).collect();
     let mut copy = ShownCopy::begin(&restore.backup);
-    restore_backup_through(disk, restore, &mut copy).map_err(|error| {
+    restore_backup(disk, restore, &mut copy).map_err(|error| {
         // After these two errors nothing is removed: the restore has created nothing, and the directory may be in use.
         if !matches!(error, ImageError::NotEmpty(_) | ImageError::WalDirExists(_)) {
             before.iter().for_each(DirContents::remove_new_entries);

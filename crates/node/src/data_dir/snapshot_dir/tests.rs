@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_backend::{Backend, Revision, Table};
+use quorate_core::Sequential;
 use quorate_core::{
     BboltEncoder, BulkLoad, CONF_STATE_KEY, ImageHash, RowDecoder, RowEncoder, image_file,
 };
@@ -337,7 +338,10 @@ fn flipped_bit_in_stored_image_is_detected_and_changes_nothing() {
         let path = Path::new(SNAP_DIR).join(image_file(*index));
         disk.poke(&path, bad).unwrap();
         let before = rows(&opened.stores.backend);
-        assert!(opened.place.install(*index).is_err(), "byte {position}");
+        assert!(
+            opened.place.install(*index, &mut Sequential).is_err(),
+            "byte {position}"
+        );
         drop(opened);
         assert_eq!(rows(&open(&disk).unwrap().stores.backend), before);
     }

@@ -139,7 +139,7 @@ impl SnapshotReceiver {
         key_index: Option<KeyIndexBuilder>,
     ) -> Result<Stores, Failure> {
         let mut parallel_load = ParallelLoad::new(&self.recovery.kv);
-        let backend = self.snapshot_dir.install_with(index, &mut parallel_load);
+        let backend = self.snapshot_dir.install(index, &mut parallel_load);
         let backend = backend.map_err(Failure::InstallSnapshot)?;
         tracing::info!("applySnapshot: opened snapshot backend");
         let key_index = parallel_load.key_index.or(key_index);

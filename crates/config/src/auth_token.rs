@@ -19,7 +19,6 @@ pub enum AuthToken {
 
 /// Options of signed tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct JwtConfig {
     /// Signing method, such as `RS256`; not checked yet.
     pub sign_method: String,

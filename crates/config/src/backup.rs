@@ -153,14 +153,6 @@ impl fmt::Debug for BackupOptions {
     }
 }
 
-impl Config {
-    /// Returns the options of the continuous backup; `None` if there is none.
-    #[doc(hidden)]
-    pub fn backup(&self) -> Option<&BackupOptions> {
-        self.observability.own.backup.as_ref()
-    }
-}
-
 /// Parses a duration of Go, which may begin with whole days as in `7d12h`, into nanoseconds. The word `none` gives 0.
 /// Returns `None` if the text is invalid or negative.
 pub(crate) fn parse_period(text: &str) -> Option<i64> {
@@ -183,7 +175,14 @@ mod tests {
 
     #[test]
     fn periods_have_days_in_flags_and_files() {
-        let retention = |config: Config| config.backup().unwrap().retention.map(|t| t.as_secs());
+        let retention = |config: Config| {
+            config
+                .backup
+                .as_ref()
+                .unwrap()
+                .retention
+                .map(|t| t.as_secs())
+        };
         assert_eq!(
             retention(config(&["--backup-url=file:///a"]).0),
             Some(7 * 86_400)

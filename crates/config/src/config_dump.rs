@@ -37,7 +37,7 @@ impl Config {
             "new"
         };
         let record = Record::new(Level::Info, "starting an etcd server")
-            .text("etcd-version", self.platform().version.server)
+            .text("etcd-version", self.platform.version.server)
             .text("quorate-version", version::RELEASE)
             .text("git-sha", version::GIT_SHA)
             .text("go-os", version::os())

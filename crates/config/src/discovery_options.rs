@@ -11,7 +11,6 @@ use crate::tls_options::path;
 
 /// Way to find the members of a new cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Discovery {
     /// Another cluster, at which the members register.
     Service(Box<DiscoveryService>),
@@ -28,7 +27,6 @@ pub enum Discovery {
 
 /// Options of the connection to a discovery service.
 #[derive(Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DiscoveryService {
     /// Endpoints of the service.
     pub endpoints: Vec<String>,

@@ -6,7 +6,6 @@ use quorate_log::without_credentials;
 
 /// Error of the configuration. The member does not start, and has changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Error {
     /// The command line breaks the grammar of the flags. The usage is printed. Exit code 2.
     Usage(String),

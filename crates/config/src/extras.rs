@@ -2,7 +2,6 @@
 
 use crate::flag::{Flag, FlagSupport, Kind, flag};
 use crate::flag_set::FlagSet;
-use crate::member_config::Config;
 
 #[rustfmt::skip]
 pub(crate) const FLAGS: &[Flag] = &[
@@ -32,15 +31,25 @@ pub(crate) const FLAGS: &[Flag] = &[
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[doc(hidden)]
 pub struct Extras {
+    /// Value of `--compare-members`.
     pub compares_members: bool,
+    /// Value of `--early-election`.
     pub elects_early: bool,
+    /// Value of `--hand-over-leadership`.
     pub hands_over_leadership: bool,
+    /// Value of `--refuse-when-behind`.
     pub refuses_when_behind: bool,
+    /// Value of `--disk-guard`.
     pub guards_disk: bool,
+    /// Value of `--auto-disarm`.
     pub disarms: bool,
+    /// Value of `--auto-defragment`.
     pub defragments: bool,
+    /// Value of `--admission-control`.
     pub controls_admission: bool,
+    /// Value of `--batch-scheduling`.
     pub schedules_batches: bool,
+    /// Value of `--statistics`.
     pub keeps_statistics: bool,
 }
 
@@ -58,13 +67,5 @@ impl Extras {
             schedules_batches: flags.bool("batch-scheduling"),
             keeps_statistics: flags.bool("statistics"),
         }
-    }
-}
-
-impl Config {
-    /// Returns the switches for what the member does by default and etcd does not.
-    #[doc(hidden)]
-    pub fn extras(&self) -> Extras {
-        self.observability.own.extras
     }
 }

@@ -149,16 +149,9 @@ impl HealingOptions {
 }
 
 impl Config {
-    /// Returns the options with which the member looks after itself.
-    #[doc(hidden)]
-    pub fn healing(&self) -> &HealingOptions {
-        &self.observability.own.healing
-    }
-
     /// Turns repairs off, unless a flag asks for them. That is the default of a member inside another program.
     #[doc(hidden)]
     pub fn repair_only_on_request(&mut self) {
-        let healing = &mut self.observability.own.healing;
-        healing.repairs &= healing.is_repair_given;
+        self.healing.repairs &= self.healing.is_repair_given;
     }
 }

@@ -105,11 +105,3 @@ impl InsightOptions {
         })
     }
 }
-
-impl Config {
-    /// Returns the options of the audit log and of the console.
-    #[doc(hidden)]
-    pub fn insight(&self) -> &InsightOptions {
-        &self.observability.own.insight
-    }
-}

@@ -42,7 +42,6 @@ mod migration;
 mod moment;
 mod observability;
 mod old_flags;
-mod own_options;
 mod own_variables;
 mod peer_connections;
 mod platform;

@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use crate::error::Error;
 use crate::flag::{Flag, FlagSupport, Kind, flag};
 use crate::flag_set::FlagSet;
-use crate::member_config::Config;
 
 #[rustfmt::skip]
 pub(crate) const FLAGS: &[Flag] = &[
@@ -54,13 +53,5 @@ impl LimitOptions {
             guard,
             names_prefixes: flags.bool("metrics-with-prefixes"),
         })
-    }
-}
-
-impl Config {
-    /// Returns the options of the limits by prefix.
-    #[doc(hidden)]
-    pub fn limits(&self) -> &LimitOptions {
-        &self.observability.own.limits
     }
 }

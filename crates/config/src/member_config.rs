@@ -1,5 +1,6 @@
 //! The checked configuration of a member, for the rest of the server.
 
+use std::num::{NonZeroU64, NonZeroUsize};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -7,13 +8,20 @@ use quorate_log as log;
 
 use crate::auth_token::{self, AuthToken, JwtConfig};
 use crate::auto_compaction::AutoCompaction;
+use crate::backup::BackupOptions;
 use crate::discovery_options::Discovery;
 use crate::error::Error;
+use crate::extras::Extras;
 use crate::feature_gates::FeatureGates;
 use crate::flag_set::FlagSet;
+use crate::healing::HealingOptions;
+use crate::insight::InsightOptions;
+use crate::limits::LimitOptions;
 use crate::migration::MigrationOptions;
 use crate::observability::Observability;
 use crate::peer_connections::PeerConnectionOptions;
+use crate::platform::PlatformOptions;
+use crate::shadow::ShadowOptions;
 use crate::tls_options::TlsConfig;
 use crate::url::Url;
 
@@ -146,6 +154,24 @@ pub struct Config {
     pub memory_mlock: bool,
     /// Options for a data directory of etcd.
     pub migration: MigrationOptions,
+    /// Bytes of `memory-limit`, if that is set.
+    pub memory_limit: Option<NonZeroU64>,
+    /// Number of processors of `max-procs`, if that is set.
+    pub max_procs: Option<NonZeroUsize>,
+    /// Options of the continuous backup, if there is one.
+    pub backup: Option<BackupOptions>,
+    /// Options with which the member looks after itself.
+    pub healing: HealingOptions,
+    /// Switches for what the member does by default and etcd does not.
+    pub extras: Extras,
+    /// Options for the platform that runs the member.
+    pub platform: PlatformOptions,
+    /// Options of the audit log and of the console.
+    pub insight: InsightOptions,
+    /// Options of the limits by prefix.
+    pub limits: LimitOptions,
+    /// Options of `--shadow-of`, if that is set.
+    pub shadow: Option<ShadowOptions>,
 }
 
 /// Pings from the server to idle clients.
@@ -337,6 +363,15 @@ impl Config {
             observability: Observability::from_flags(flags)?,
             memory_mlock: flags.bool("memory-mlock"),
             migration: MigrationOptions::from_flags(flags),
+            memory_limit: NonZeroU64::new(flags.uint("memory-limit")),
+            max_procs: NonZeroUsize::new(saturate(flags.uint("max-procs"))),
+            backup: BackupOptions::from_flags(flags)?,
+            healing: HealingOptions::from_flags(flags),
+            extras: Extras::from_flags(flags),
+            platform: PlatformOptions::from_flags(flags),
+            insight: InsightOptions::from_flags(flags)?,
+            limits: LimitOptions::from_flags(flags)?,
+            shadow: ShadowOptions::from_flags(flags)?,
         })
     }
 

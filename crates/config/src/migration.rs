@@ -13,7 +13,6 @@ pub(crate) const FLAGS: &[Flag] = &[
 
 /// Options for a data directory of etcd.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MigrationOptions {
     /// True if etcd's files are removed after the directory was taken over.
     pub drops_etcd_files: bool,

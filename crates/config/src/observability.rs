@@ -5,11 +5,9 @@ use quorate_log::OutputOptions;
 use crate::error::Error;
 use crate::flag_set::FlagSet;
 use crate::log_options;
-use crate::own_options::OwnOptions;
 
 /// Options for traces, profiles and the outputs of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Observability {
     /// Options of the traces; `None` if requests are not traced.
     pub tracing: Option<TracingOptions>,
@@ -20,13 +18,10 @@ pub struct Observability {
     pub asks_for_profiles: bool,
     /// The journal, and the treatment of rotated files.
     pub log_outputs: OutputOptions,
-    /// It is here because `Config` can be built by a literal, and so takes no new field.
-    pub(crate) own: OwnOptions,
 }
 
 /// Options of the traces.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TracingOptions {
     /// Address of the collector.
     pub address: String,
@@ -56,7 +51,6 @@ impl Observability {
             has_profiles: flags.bool("enable-pprof") || flags.text("log-level") == "debug",
             asks_for_profiles: flags.bool("enable-pprof"),
             log_outputs: log_options::read_output_options(flags)?,
-            own: OwnOptions::from_flags(flags)?,
         })
     }
 }

@@ -7,7 +7,7 @@ use quorate_log::{Level, Record};
 use crate::error::Error;
 use crate::flag::Flag;
 use crate::flag_set::{FlagSet, variable_name};
-use crate::own_options::OwnOptions;
+use crate::{BackupOptions, InsightOptions, LimitOptions, ShadowOptions};
 use crate::{flag_table, healing};
 
 /// For each feature, the flags that switch it on, and the beginnings of the names of its flags.
@@ -101,7 +101,10 @@ fn check_alone(flag: &'static Flag, text: &str) -> Result<(), Error> {
     if !text.is_empty() {
         flags.set(flag, text).map_err(Error::Invalid)?;
     }
-    OwnOptions::from_flags(&flags)?;
+    BackupOptions::from_flags(&flags)?;
+    InsightOptions::from_flags(&flags)?;
+    LimitOptions::from_flags(&flags)?;
+    ShadowOptions::from_flags(&flags)?;
     healing::check(&flags)
 }
 

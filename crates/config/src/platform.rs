@@ -5,7 +5,6 @@ use std::path::PathBuf;
 
 use crate::flag::{Flag, FlagSupport, Kind, Value, flag};
 use crate::flag_set::FlagSet;
-use crate::member_config::Config;
 use crate::version::Reported;
 
 #[rustfmt::skip]
@@ -76,13 +75,5 @@ pub(crate) fn has_root_password(flags: &FlagSet) -> bool {
 pub(crate) fn require_auth_by_default(flags: &mut FlagSet) {
     if !flags.is_given("require-auth") {
         flags.put("require-auth", Value::Bool(true));
-    }
-}
-
-impl Config {
-    /// Returns the options for the platform that runs the member.
-    #[doc(hidden)]
-    pub fn platform(&self) -> &PlatformOptions {
-        &self.observability.own.platform
     }
 }

@@ -15,38 +15,11 @@ pub(crate) const FLAGS: &[Flag] = &[
         "Number of CPUs to use (0: detect from GOMAXPROCS and the cgroup)."),
 ];
 
-/// Values of the flags; `None` for 0.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ResourceLimits {
-    memory_bytes: Option<NonZeroU64>,
-    processors: Option<NonZeroUsize>,
-}
-
-impl ResourceLimits {
-    pub(crate) fn from_flags(flags: &FlagSet) -> Self {
-        let processors = usize::try_from(flags.uint("max-procs")).unwrap_or(usize::MAX);
-        Self {
-            memory_bytes: NonZeroU64::new(flags.uint("memory-limit")),
-            processors: NonZeroUsize::new(processors),
-        }
-    }
-}
-
 impl Config {
-    /// Returns the bytes of `memory-limit`; `None` if it is not set.
-    pub fn memory_limit(&self) -> Option<NonZeroU64> {
-        self.observability.own.resource_limits.memory_bytes
-    }
-
-    /// Returns the number of processors of `max-procs`; `None` if it is not set.
-    pub fn max_procs(&self) -> Option<NonZeroUsize> {
-        self.observability.own.resource_limits.processors
-    }
-
     /// Returns the number of processors to use: those of `max-procs`, or else of `GOMAXPROCS`, or else of the system.
     #[doc(hidden)]
     pub fn processors(&self) -> usize {
-        self.max_procs()
+        self.max_procs
             .or_else(|| env::var("GOMAXPROCS").ok()?.parse().ok())
             .or_else(|| thread::available_parallelism().ok())
             .map_or(1, NonZeroUsize::get)
@@ -80,8 +53,8 @@ mod tests {
     use crate::tests::{config, exit, load_with, output_text, with_file};
 
     fn limits(config: &Config) -> (Option<u64>, Option<usize>) {
-        let memory = config.memory_limit().map(NonZeroU64::get);
-        (memory, config.max_procs().map(NonZeroUsize::get))
+        let memory = config.memory_limit.map(NonZeroU64::get);
+        (memory, config.max_procs.map(NonZeroUsize::get))
     }
 
     #[test]

@@ -41,7 +41,7 @@ impl Resources {
             flag_limit.unwrap_or_else(|| memory_of_environment(&groups, None));
         let processors = config.processors();
         let budgets = MemoryBudgets::new(memory_bytes, config.max_request_bytes)
-            .with_resident_limit(resident_bytes, config.memory_limit());
+            .with_resident_limit(resident_bytes, config.memory_limit);
         Self {
             memory_bytes,
             memory_source,

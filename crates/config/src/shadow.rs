@@ -130,14 +130,6 @@ fn endpoints(text: &str) -> Result<Vec<String>, &'static str> {
     Ok(urls)
 }
 
-impl Config {
-    /// Returns the options of `--shadow-of`, if that is set.
-    #[doc(hidden)]
-    pub fn shadow(&self) -> Option<&ShadowOptions> {
-        self.observability.own.shadow.as_ref()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -151,7 +143,7 @@ mod tests {
                 .map(Into::into),
             [],
         ) {
-            Loaded::Start { config, .. } => config.shadow().cloned(),
+            Loaded::Start { config, .. } => config.shadow.clone(),
             _ => None,
         }
     }

@@ -10,7 +10,6 @@ use crate::flag_table::CLIENT_ALLOWED_CN;
 
 /// Settings of TLS for one kind of listener, and for the connections to other members.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TlsConfig {
     /// Files and rules. The files are not read yet.
     pub options: TlsOptions,
@@ -43,15 +42,19 @@ impl TlsConfig {
     /// apply to both.
     fn with_prefix(flags: &FlagSet, prefix: &str) -> Result<Self, Error> {
         let name = |name| format!("{prefix}{name}");
-        let mut options = TlsOptions::default();
-        options.cert_file = path(flags, &name("cert-file"));
-        options.key_file = path(flags, &name("key-file"));
-        options.client_cert_file = path(flags, &name("client-cert-file"));
-        options.client_key_file = path(flags, &name("client-key-file"));
-        options.trusted_ca_file = path(flags, &name("trusted-ca-file"));
-        options.client_cert_auth = flags.bool(&name("client-cert-auth"));
-        options.cipher_suites = flags.list("cipher-suites").to_vec();
-        (options.min_version, options.max_version) = versions(flags)?;
+        let (min_version, max_version) = versions(flags)?;
+        let options = TlsOptions {
+            cert_file: path(flags, &name("cert-file")),
+            key_file: path(flags, &name("key-file")),
+            client_cert_file: path(flags, &name("client-cert-file")),
+            client_key_file: path(flags, &name("client-key-file")),
+            trusted_ca_file: path(flags, &name("trusted-ca-file")),
+            client_cert_auth: flags.bool(&name("client-cert-auth")),
+            cipher_suites: flags.list("cipher-suites").to_vec(),
+            min_version,
+            max_version,
+            ..TlsOptions::default()
+        };
         let years = flags.uint("self-signed-cert-validity");
         Ok(Self {
             options,

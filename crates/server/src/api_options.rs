@@ -84,7 +84,7 @@ pub(crate) fn service_options(config: &Config) -> ServiceOptions {
         max_request_bytes: config.max_request_bytes,
         election_timeout_ms: ms(config.election_timeout()),
         quota_bytes: config.quota_backend_bytes,
-        server_version: config.platform().version.server.to_owned(),
+        server_version: config.platform.version.server.to_owned(),
         watch_progress_interval_ms: ms(config.watch_progress_notify_interval),
         unhealthy_while_defragmenting: config
             .feature_gates

@@ -22,11 +22,11 @@ pub(crate) fn run(config: &Config, logger: &Logger) -> ExitCode {
     if config.log.outputs.iter().any(is_file) {
         check.unchecked.push("whether the log files can be opened");
     }
-    if config.insight().audit.is_some() {
+    if config.insight.audit.is_some() {
         check.unchecked.push("whether the audit log can be opened");
     }
     let mut lines = check.lines;
-    if let Some(file) = &config.limits().file
+    if let Some(file) = &config.limits.file
         && let Ok(warnings) = quorate_node::check_extras(config)
     {
         for warning in warnings {

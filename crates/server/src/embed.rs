@@ -189,7 +189,7 @@ fn load_config(flags: &[&str], logger: &Logger) -> Result<Config, String> {
             "--memory-mlock would lock the memory of the whole host process; remove the flag"
                 .to_owned(),
         ),
-        Loaded::Start { config, .. } if config.healing().checks => {
+        Loaded::Start { config, .. } if config.healing.checks => {
             Err("these flags do not start a member".to_owned())
         }
         Loaded::Start {

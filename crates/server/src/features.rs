@@ -27,10 +27,10 @@ fn needs(config: &Config) -> [Need; 8] {
     let discovery = ("discovery", cfg!(feature = "discovery"));
     let profiler = ("profiler", cfg!(feature = "profiler"));
     let traces = ("traces", cfg!(feature = "traces"));
-    let insight = config.insight();
+    let insight = &config.insight;
     let observability = &config.observability;
     [
-        ("--backup-url", config.backup().is_some(), backup),
+        ("--backup-url", config.backup.is_some(), backup),
         ("--console", insight.has_console == Some(true), console),
         ("--console-edits", insight.allows_edits, console),
         ("--console-cert-auth", insight.has_cert_auth, console),

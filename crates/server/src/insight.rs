@@ -27,18 +27,18 @@ pub(crate) fn options(config: &Config, node: &mut Node) -> InsightOptions {
             list_backups: node.extras().backup_listing(),
         }),
         activity_calls: Arc::new(node.take_activity_calls().into()),
-        keeps_statistics: config.extras().keeps_statistics,
+        keeps_statistics: config.extras.keeps_statistics,
         console: has_console(config).then(|| ConsoleOptions {
             name: config.name.clone(),
             hosts: own_hosts(config),
-            allows_edits: config.insight().allows_edits,
-            has_cert_auth: config.insight().has_cert_auth,
+            allows_edits: config.insight.allows_edits,
+            has_cert_auth: config.insight.has_cert_auth,
         }),
     }
 }
 
 fn has_console(config: &Config) -> bool {
-    let has_console = config.insight().has_console;
+    let has_console = config.insight.has_console;
     has_console.unwrap_or(config.enable_grpc_gateway)
 }
 

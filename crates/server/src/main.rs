@@ -36,7 +36,7 @@ fn main() -> ExitCode {
     }
     let mut options = config.log.clone();
     // `--check` changes no files, and its user may not be the one that will own the log.
-    if config.healing().checks {
+    if config.healing.checks {
         options.outputs = vec![Output::Stderr];
     }
     let logger = match Logger::start_with(&options, &outputs) {

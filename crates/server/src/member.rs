@@ -102,7 +102,7 @@ impl RunningMember {
         // The additional mailbox is for the metrics listeners.
         let mailboxes = Mailboxes::new(threads + 1)
             .with_waiting_bytes_max(budgets.waiting_writes)
-            .with_admission(config.extras().controls_admission);
+            .with_admission(config.extras.controls_admission);
         let mut node = Node::start(
             dir,
             quorate_node::Options {
@@ -188,7 +188,7 @@ impl RunningMember {
     ) -> Result<ExitReason, StartError> {
         // The scheduling policy affects all threads of the process, so an embedded member must not change it.
         let (mut scheduling, mut interval) = match self.host {
-            Host::Own if self.config.extras().schedules_batches => {
+            Host::Own if self.config.extras.schedules_batches => {
                 (Some(Scheduling::of_process()), SAMPLE_INTERVAL)
             }
             Host::Own | Host::Other => (None, Duration::MAX),

@@ -23,7 +23,7 @@ use crate::{check, startup_log};
 /// a signal it ends the process by that signal, or returns 0 if the process has PID 1. With `--check` it only prints how the
 /// member would start.
 pub fn run(config: &Config, logger: &Logger) -> ExitCode {
-    if config.healing().checks {
+    if config.healing.checks {
         let code = on_large_stack(|| Ok(check::run(config, logger)));
         logger.flush();
         return code.unwrap_or(ExitCode::from(1));

@@ -55,7 +55,7 @@ struct Worker {
 /// # Errors
 /// Its name, with the line and the cause.
 pub(crate) fn check_file(config: &Config) -> Result<Vec<String>, String> {
-    let Some(path) = &config.limits().file else {
+    let Some(path) = &config.limits.file else {
         return Ok(Vec::new());
     };
     let checked = parse(&read(path)).map(|rules| rules.warnings());
@@ -88,7 +88,7 @@ impl Limits {
         clock: Clock,
         workers: &Workers,
     ) -> io::Result<Self> {
-        let options = config.limits();
+        let options = &config.limits;
         let (wake, woken) = sync_channel(1);
         let mode = match options.guard {
             QuotaGuard::Off => GuardMode::Off,

@@ -13,7 +13,7 @@ pub(crate) enum Backup {}
 
 impl OpenArchive {
     pub(crate) fn open(config: &Config) -> Result<Option<Self>, StartError> {
-        match config.backup() {
+        match config.backup.as_ref() {
             Some(_) => Err(StartError::BackupLeftOut),
             None => Ok(None),
         }

@@ -30,7 +30,7 @@ impl RootUser {
             // etcd ignores the password's environment variable, so an existing member must still start with a bad one.
             Err(error)
                 if has_database(&PinnedDisk::default(), &config.data_dir)
-                    && !config.platform().requires_auth =>
+                    && !config.platform.requires_auth =>
             {
                 tracing::error!(error, "ignoring the root password");
                 Ok(None)
@@ -46,8 +46,8 @@ impl RootUser {
 
     /// Reads and validates the password, and generates a salt. Returns `None` if the flags name no password.
     fn read(config: &Config) -> Result<Option<Self>, String> {
-        let is_required = config.platform().requires_auth;
-        let text = match &config.platform().root_password {
+        let is_required = config.platform.requires_auth;
+        let text = match &config.platform.root_password {
             None if is_required => return Err("--require-auth needs a root password".to_owned()),
             None => return Ok(None),
             Some(Password::Text(text)) => text.clone(),

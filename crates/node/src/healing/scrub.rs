@@ -71,7 +71,7 @@ pub(crate) fn start(
     cluster.view.scrub().ended_ms = notes::read(&*cluster.disk, &config.data_dir, notes::SCRUBBED);
     let mut scrubber = Scrubber {
         cluster: cluster.clone(),
-        interval: config.healing().scrub_interval,
+        interval: config.healing.scrub_interval,
         data_dir: config.data_dir.clone(),
         wal_dir: config.wal_dir(),
         stop,

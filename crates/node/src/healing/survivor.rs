@@ -14,7 +14,7 @@ pub(crate) fn metrics(
     view: Arc<MemberStatus>,
     is_forced: bool,
 ) -> impl Fn(&mut TextEncoder) + Send + Sync + use<> {
-    let is_recovery = is_forced && config.healing().survivor.is_some();
+    let is_recovery = is_forced && config.healing.survivor.is_some();
     let listed = if is_recovery {
         config.initial_peer_urls().len()
     } else {

@@ -94,7 +94,7 @@ pub(super) fn start(args: StartArgs<'_>) -> Result<Peers, StartError> {
             ),
             handshakes: Handshakes::new(config, cluster.clone(), args.lineage.clone()),
             capabilities: PeerCapabilities::default(),
-            leader_priority: config.healing().leader_priority,
+            leader_priority: config.healing.leader_priority,
             unanswered: UnansweredRequests::default(),
             clock_zero: args.clock.instant_of(0),
         },
@@ -143,7 +143,7 @@ fn search_for_peers(args: &StartArgs<'_>, peers: &PeerConnections) -> Option<Sea
         state: cluster.addresses.moving.clone()?,
         client: PeerClient::new(Dialer::default(), ANSWER_TIMEOUT, local_address, tls),
         sender: quorate_transport::Config {
-            server_version: args.config.platform().version.server.to_owned(),
+            server_version: args.config.platform.version.server.to_owned(),
             ..quorate_transport::Config::new(MemberId(0), ClusterId(0))
         },
         remotes: args.remotes.to_vec(),
@@ -159,8 +159,8 @@ fn start_tasks(config: &Config, peers: &Peers, topics: &Topics, checker: HashChe
         handshakes,
         ..
     } = &peers.connections;
-    let extras = config.extras();
-    let healing = config.healing();
+    let extras = config.extras;
+    let healing = &config.healing;
     let client = || cluster.clone();
     let view = || cluster.view.clone();
     cluster.start(tasks::CAPABILITIES, capabilities.clone().collect(client()));
@@ -240,7 +240,7 @@ fn topics(args: &StartArgs<'_>, peers: &Peers) -> Topics {
         guard: PeerGuard::new(args.config, client().auth),
         leader_priority: peers.connections.leader_priority,
         handshakes: peers.connections.handshakes.clone(),
-        compares_members: args.config.extras().compares_members,
+        compares_members: args.config.extras.compares_members,
         comparer: Comparer {
             cluster: client(),
             summaries: StateSummaries::new(client(), args.workers.clone()),
@@ -319,7 +319,7 @@ fn message_handler(
     PeerMessageHandler {
         queue: args.queue.clone(),
         snapshot_receiver: args.snapshot_receiver.clone(),
-        elects_early: args.config.extras().elects_early,
+        elects_early: args.config.extras.elects_early,
         member_list_probe: MemberListProbe::new(
             args.handles.view.clone(),
             addresses,
@@ -356,7 +356,7 @@ fn serve(transport: &Transport, listeners: Vec<Listener>) -> Result<(), StartErr
 fn transport_config(args: &StartArgs<'_>) -> quorate_transport::Config {
     let view = &args.handles.view;
     quorate_transport::Config {
-        server_version: args.config.platform().version.server.to_owned(),
+        server_version: args.config.platform.version.server.to_owned(),
         peer_urls: url_texts(&args.config.initial_advertise_peer_urls),
         election_timeout: args.config.election_timeout(),
         read_timeout: args.config.links.read_timeout,

@@ -103,7 +103,6 @@ pub(super) fn start<R: ReplySink + Send + 'static>(
         handles,
         transport: peers.connections.cluster.transport.clone(),
         addresses: peers.connections.cluster.addresses.clone(),
-        capabilities: peers.connections.capabilities.clone(),
         transfers: peers.transfers.clone(),
         local_client: peers.connections.cluster.local_client.clone(),
         feeds,
@@ -273,7 +272,7 @@ fn disk_thread_options(
         compaction_pause: Some(config.compaction_sleep_interval)
             .filter(|pause| *pause != COMPACTION_SLEEP_INTERVAL),
         database: backend_path(&config.data_dir),
-        extras: config.extras(),
+        extras: config.extras,
         keep_snapshots: config
             .max_snapshots
             .map_or(usize::MAX, |n| usize::try_from(n).unwrap_or(usize::MAX)),

@@ -67,7 +67,7 @@ impl Handshakes {
             cluster,
             data_dir: config.data_dir.clone(),
             token: token_checksum(&config.initial_cluster_token),
-            new_peer_urls: Arc::new(config.healing().new_peer_urls.clone().unwrap_or_default()),
+            new_peer_urls: Arc::new(config.healing.new_peer_urls.clone().unwrap_or_default()),
             initial_cluster: Arc::new(config.initial_peer_urls()),
             permits: Arc::new(Semaphore::new(REQUESTS_MAX)),
             unstored: watch::Sender::new(lineage),

@@ -105,7 +105,7 @@ pub(crate) fn log_serving(config: &Config, logger: &Logger, opened: &Opened) {
     logger.write(
         &Record::new(Level::Info, "starting etcd server")
             .text("local-member-id", member_id.as_str())
-            .text("local-server-version", config.platform().version.server)
+            .text("local-server-version", config.platform.version.server)
             .text("cluster-id", opened.cluster_id.to_string())
             .text("cluster-version", version),
     );
@@ -149,6 +149,6 @@ pub(crate) fn operator_log(config: &Config, logger: &Logger, opened: &Opened) ->
         request_timeout: Duration::from_millis(request_timeout_ms(ms(config.election_timeout()))),
         auto_compaction: config.auto_compaction,
         quota_bytes: config.quota_backend_bytes,
-        version: config.platform().version,
+        version: config.platform.version,
     }
 }

@@ -90,7 +90,7 @@ impl<'a> Asker<'a> {
     /// Returns the sender of requests in the name of a member, or of none with the id 0.
     pub(crate) fn sender(&self, id: MemberId, cluster_id: ClusterId) -> quorate_transport::Config {
         quorate_transport::Config {
-            server_version: self.config.platform().version.server.to_owned(),
+            server_version: self.config.platform.version.server.to_owned(),
             ..quorate_transport::Config::new(id, cluster_id)
         }
     }
@@ -128,7 +128,7 @@ impl<'a> Asker<'a> {
     pub(super) fn listen(&mut self, listeners: Vec<Listener>) -> io::Result<()> {
         let responder = RuntimeThread::start("starting".to_owned())?;
         for listener in listeners {
-            let version = self.config.platform().version.server;
+            let version = self.config.platform.version.server;
             let serving = serve_as_newcomer(listener, version, self.newcomer.clone());
             responder.handle().spawn(serving);
         }

@@ -92,8 +92,8 @@ pub enum FirstState {
 impl FirstState {
     /// Reads the source from the settings. `is_alone` is true if `--initial-cluster` has one member.
     fn of(config: &Config, is_alone: bool) -> Self {
-        let healing = config.healing();
-        match config.backup() {
+        let healing = &config.healing;
+        match config.backup.as_ref() {
             _ if healing.initial_snapshot.is_some() => Self::Named,
             Some(backup) if backup.restores && (is_alone || healing.rejoins) => {
                 match backup.names_a_moment() {
@@ -110,7 +110,7 @@ impl FirstState {
 impl Flags {
     /// Derives the settings of a start from the configuration. Spends at most `lookup` on resolving host names.
     pub(super) fn of(config: &Config, lookup: Duration) -> Self {
-        let healing = config.healing();
+        let healing = &config.healing;
         let joins = !healing.join.is_empty();
         // A member with `--join` ignores `--initial-cluster`, so it does not wait for those names.
         let lookup = if joins { Duration::ZERO } else { lookup };
@@ -165,7 +165,7 @@ impl Flags {
             set_aside: healing.set_aside,
             rejoins: healing.rejoins,
             follows: healing.follows_initial_cluster && initial.is_some_and(is_within_limit),
-            shadows: config.shadow().is_some(),
+            shadows: config.shadow.is_some(),
             repairs: healing.repairs,
             first_state: FirstState::of(config, is_alone),
             is_first: first_name == Some(&config.name),

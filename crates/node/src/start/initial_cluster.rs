@@ -42,7 +42,7 @@ pub(crate) fn ask_others(
         name: config.name.clone(),
         initial: initial.clone(),
         max_learners: config.max_learners,
-        version: config.platform().version.major_minor,
+        version: config.platform.version.major_minor,
         request_timeout_ms: quorate_core::request_timeout_ms(ms(config.election_timeout())),
     };
     let first_start = match initial.joins {

@@ -14,7 +14,7 @@ pub fn check(config: &Config) -> Result<(), String> {
     if quorate_core::backend_path(dir).exists() {
         return Ok(());
     }
-    if is_of_rke2(dir) && !config.platform().allows_rke2 {
+    if is_of_rke2(dir) && !config.platform.allows_rke2 {
         return Err(format!(
             "{} belongs to RKE2 or k3s, which open etcd's database directly and may fail to start after a conversion; run Quorate \
              as their external datastore (--allow-rke2 skips this check)",

@@ -153,7 +153,7 @@ impl Starter {
         let options = bootstrap_options(config, ctx.budgets, Start::Restart);
         let disk = Arc::new(PinnedDisk::default());
         let mut dir = DataDir::new(plain_disk(config, &disk), options);
-        dir.may_shrink = config.extras().defragments;
+        dir.may_shrink = config.extras.defragments;
         let round = Round {
             starter: self,
             host,

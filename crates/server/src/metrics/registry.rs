@@ -20,13 +20,11 @@ pub(crate) fn registry(config: &Config, logger: &Logger, node: &Node, threads: u
         slow_call: config.warning_unary_request_duration,
         slow_read: config.warning_apply_duration,
         reporter: Box::new(move |report| {
-            if let Some(record) = report_record(report) {
-                sink.write(&record);
-            }
+            sink.write(&report_record(report));
         }),
     };
     let mut registry = Registry::with_options(threads, metrics_options);
-    let version = config.platform().version.server.to_owned();
+    let version = config.platform.version.server.to_owned();
     registry.add_source(quorate_rpc::member_source(handles.clone(), version));
     let process = ProcessSource::new(SystemTime::now());
     registry.add_source(move |text| process.render(text));

@@ -25,11 +25,13 @@ pub(crate) fn directories(options: &Options) -> Directories {
 }
 
 fn conversion_options(options: &Options, config: &Config) -> quorate_etcd_data::Options {
-    let mut conversion = quorate_etcd_data::Options::default();
-    conversion.wal = options.wal.clone();
-    conversion.drop_v2_keys = config.migration.drops_v2_keys;
+    let mut conversion = quorate_etcd_data::Options {
+        wal: options.wal.clone(),
+        drop_v2_keys: config.migration.drops_v2_keys,
+        ..quorate_etcd_data::Options::default()
+    };
     conversion.v2_prefix.clone_from(&config.v2_prefix);
-    conversion.version_max = Version::parse(config.platform().version.cluster);
+    conversion.version_max = Version::parse(config.platform.version.cluster);
     conversion.now_ns = Some(unix_time_ns());
     conversion.new_cluster = new_cluster(options);
     conversion

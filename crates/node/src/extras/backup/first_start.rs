@@ -51,7 +51,7 @@ pub(crate) fn restore(
     if let Some(dir) = opened.missing_directory() {
         return Err(StartError::NoArchiveDirectory(dir));
     }
-    let healing = config.healing();
+    let healing = &config.healing;
     let lists_all_voters = healing.follows_initial_cluster || restore.member.members.len() > 1;
     let peers = Peers {
         is_running,

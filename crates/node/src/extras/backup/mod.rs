@@ -131,7 +131,7 @@ enum Phase {
 impl OpenArchive {
     /// Checks the settings of the archive. Returns `None` if the member has none.
     pub(crate) fn open(config: &Config) -> Result<Option<Self>, StartError> {
-        let options = config.backup().cloned();
+        let options = config.backup.clone();
         options
             .map(|options| Self::with(options, false))
             .transpose()

@@ -18,7 +18,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// # Errors
 /// The path, with the reason why it cannot be opened.
 pub fn open_audit_log(config: &Config) -> Result<Option<RotatingFile>, String> {
-    let Some((path, _, rotation)) = &config.insight().audit else {
+    let Some((path, _, rotation)) = &config.insight.audit else {
         return Ok(None);
     };
     let file = RotatingFile::open(path, rotation, &Default::default())

@@ -60,7 +60,7 @@ impl SharedInsight {
         is_forced: bool,
     ) -> (Self, mpsc::Receiver<ActivityCall>) {
         let level = config
-            .insight()
+            .insight
             .audit
             .as_ref()
             .map(|(_, level, _)| match level {
@@ -69,7 +69,7 @@ impl SharedInsight {
                 AuditLevel::All => Level::All,
             });
         let mut statistics = Insight::new(unix_time_ms, level.map(AuditLog::new));
-        statistics.flags.clone_from(&config.insight().flags.0);
+        statistics.flags.clone_from(&config.insight.flags.0);
         let statistics = Arc::new(statistics);
         let (calls, receiver) = mpsc::channel(REQUESTS_MAX);
         let recorder = Arc::new(Recorder::open(config, disk, statistics.clone(), is_forced));

@@ -26,7 +26,7 @@ pub(crate) struct RevisionLog {
 
 impl RevisionLog {
     pub(crate) fn new(config: &Config, insight: SharedInsight) -> Self {
-        let audit = config.insight().audit.as_ref();
+        let audit = config.insight.audit.as_ref();
         Self {
             insight,
             written_until: audit.and_then(|(path, ..)| last_in(path)).unwrap_or(0),
@@ -36,7 +36,7 @@ impl RevisionLog {
 
     /// Returns true if a member with these settings has a use for the authors of its revisions.
     pub(crate) fn is_wanted(config: &Config) -> bool {
-        config.extras().keeps_statistics || config.insight().audit.is_some()
+        config.extras.keeps_statistics || config.insight.audit.is_some()
     }
 
     /// Remembers the users of the revisions that the member has applied since the last call.

@@ -139,7 +139,7 @@ impl Running {
             disk: disk.clone(),
             data_dir: data_dir.clone(),
             on_end: args.restart.clone(),
-            is_archived: record.halt.is_none() && args.config.backup().is_some(),
+            is_archived: record.halt.is_none() && args.config.backup.is_some(),
         };
         parts.publish_status();
         // A crash may have left a partial download.

@@ -151,7 +151,7 @@ impl Shadow {
 /// active shadow record.
 pub(crate) fn start(args: &StartArgs<'_>) -> std::io::Result<Option<Running>> {
     let config = args.config;
-    let Some(options) = config.shadow() else {
+    let Some(options) = config.shadow.as_ref() else {
         return Ok(None);
     };
     let Some(record) = args.shadow.clone() else {
@@ -182,6 +182,7 @@ fn demands_certificates(config: &Config) -> bool {
 /// The reason why one cannot be used.
 pub(crate) fn check_settings(config: &Config) -> Result<(), String> {
     config
-        .shadow()
+        .shadow
+        .as_ref()
         .map_or(Ok(()), |options| source::settings(options).map(drop))
 }

@@ -50,10 +50,10 @@ impl RejoinService {
         Self {
             cluster,
             max_learners: config.max_learners,
-            allows_rejoins: config.healing().rejoins || authenticates_peers(config),
+            allows_rejoins: config.healing.rejoins || authenticates_peers(config),
             turn: tokio::sync::Mutex::default(),
             rejoined_ms,
-            rejoin_interval: config.healing().rejoin_interval,
+            rejoin_interval: config.healing.rejoin_interval,
         }
     }
 

@@ -40,8 +40,8 @@ impl DamageWatch {
         Self {
             cluster,
             data_dir: config.data_dir.clone(),
-            repairs: config.healing().repairs,
-            hands_over_leadership: config.extras().hands_over_leadership,
+            repairs: config.healing.repairs,
+            hands_over_leadership: config.extras.hands_over_leadership,
         }
     }
 

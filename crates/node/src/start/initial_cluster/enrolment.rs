@@ -45,7 +45,7 @@ pub(crate) fn enrol(
     };
     let added = match asker.block_on(attempt(asker, urls)) {
         Attempt::Listed(initial) => return Ok(Ok(initial)),
-        Attempt::Unsupported(id, members) if config.healing().follows_initial_cluster => {
+        Attempt::Unsupported(id, members) if config.healing.follows_initial_cluster => {
             add_as_client(id, &members)
         }
         Attempt::NeedsClient(id, members) => add_as_client(id, &members).map_err(|error| {

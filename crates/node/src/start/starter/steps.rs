@@ -97,7 +97,8 @@ impl Round<'_> {
         let restores = self
             .ctx
             .config
-            .backup()
+            .backup
+            .as_ref()
             .is_some_and(|backup| backup.restores);
         if restores && flags.first_state == FirstState::Empty {
             tracing::warn!(
@@ -149,7 +150,7 @@ impl Round<'_> {
 
     /// Downloads the first snapshot of a shadow's source. After a failure, the next step is to wait.
     fn fetch_source(&mut self) -> Result<Step, StartError> {
-        let options = self.ctx.config.shadow();
+        let options = self.ctx.config.shadow.as_ref();
         let options = options.ok_or(StartError::Open(bootstrap::Error::NothingToStart))?;
         self.dir.lock_for_change().map_err(StartError::Open)?;
         let goes_on = &mut || self.host.announce(Plan::CopySource, "");
@@ -220,7 +221,7 @@ impl Round<'_> {
         };
         let config = self.ctx.config;
         self.starter.machine.restore(&mut self.dir, |restore| {
-            match &config.healing().initial_snapshot {
+            match &config.healing.initial_snapshot {
                 Some(file) => restore.of_file(file).map(|()| true),
                 None => backup::restore(config, &self.disk, restore, &is_running),
             }
@@ -304,7 +305,7 @@ impl Round<'_> {
 /// Makes one attempt to have this member added as a learner, by the members of `--join` or the `voters`. Once the
 /// cluster lists it, checks that it may join. `Admission::Refused` means that the caller must wait and try again.
 fn enrol(asker: &Asker<'_>, voters: &[Voter]) -> Result<Admission, StartError> {
-    let mut urls = url_texts(&asker.config.healing().join);
+    let mut urls = url_texts(&asker.config.healing.join);
     urls.extend(Voter::urls_of(voters).concat());
     match initial_cluster::enrol(asker, &urls)? {
         Ok(initial) => initial_cluster::ask_others(asker, &initial).map(Admission::Join),

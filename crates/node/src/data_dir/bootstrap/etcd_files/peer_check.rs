@@ -27,7 +27,7 @@ pub(super) fn check(config: &Config, own_id: u64, members: &[ClusterMember]) -> 
         return Ok(());
     }
     // With `--update-peer-urls`, the stored URLs are outdated, and only those in `--initial-cluster` may be dialed.
-    let urls_of = |member: &ClusterMember| match &config.healing().new_peer_urls {
+    let urls_of = |member: &ClusterMember| match &config.healing.new_peer_urls {
         Some(listed) => listed.get(&member.name).cloned().unwrap_or_default(),
         None => member.peer_urls.clone(),
     };

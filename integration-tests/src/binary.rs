@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 use test_kit::TlsFiles;
 
-use crate::ctl::Ctl;
 use crate::failure::{Failure, Outcome};
 use crate::skip::skip;
 
@@ -101,32 +100,6 @@ impl Binary {
             return Ok(None);
         }
         Binary::etcd().map(Some)
-    }
-
-    /// Prepares a data directory for this program. A release before 0.1.3 needs the manual's step for the way back.
-    pub(crate) fn prepare(&self, data_dir: &Path) -> Outcome {
-        let link = data_dir.join("member/snap/quorate.db");
-        if link.is_symlink()
-            && Binary::released().is_ok_and(|released| {
-                released.path.canonicalize().ok() == self.path.canonicalize().ok()
-            })
-            && self.predates_database_link()?
-        {
-            let mut downgrade = Ctl::of(Binary::quorate()?.quoratectl()?.path());
-            let output = downgrade.line("data downgrade").arg(data_dir).try_run()?;
-            output.into_result().map_err(Failure::new)?;
-        }
-        Ok(())
-    }
-
-    fn predates_database_link(&self) -> Outcome<bool> {
-        let version = std::process::Command::new(&self.path)
-            .arg("--version")
-            .output()?;
-        let version = String::from_utf8_lossy(&version.stdout);
-        Ok(version
-            .split_whitespace()
-            .any(|word| ["0.1.0", "0.1.2"].contains(&word)))
     }
 
     fn named_by(variable: &str) -> Outcome<Binary> {

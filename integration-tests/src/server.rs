@@ -155,7 +155,6 @@ impl ServerSetup {
     /// # Errors
     /// The process cannot be started.
     pub fn spawn_with(&self, args: &[&str]) -> Outcome<Server> {
-        self.binary.prepare(&self.data_dir())?;
         let peer_url = &self.peer_url();
         let launch = Launch {
             dir: self.dir.path(),

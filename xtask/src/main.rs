@@ -131,7 +131,7 @@ const COMMANDS: &[Command] = &[
     },
     Command {
         name: "upgrade",
-        usage: "upgrade              rolling upgrades from the last release under load, and the way back",
+        usage: "upgrade              open the data of each release, and roll from the last one and back",
         run: upgrade::run,
     },
     Command {

@@ -1,4 +1,4 @@
-//! Builds earlier releases from the history, and runs the tests of rolling upgrades with each.
+//! Builds earlier releases from the history, and runs the tests of upgrades with each.
 
 use std::fs;
 use std::path::PathBuf;
@@ -9,15 +9,20 @@ use crate::{Outcome, build_server, ci};
 
 /// Commit of the last release, 0.1.6.
 pub(crate) const LAST_RELEASE: &str = "ec47bd0c";
-/// Commits of the releases from 0.1.0 on, each with the tests that do not apply to it.
+/// Tests that the stored data of a release opens.
+const STORED: &[&str] = &["upgrade::stored_"];
+/// Commits of the releases from 0.1.0 on, each with the filters of its tests. Only the last one shares a cluster with this one.
 const RELEASES: [(&str, &[&str]); 7] = [
-    ("a8118e6a", &["archive::"]),
-    ("01413906", &["upgrade_ends_a_false_alarm_for_good"]),
-    ("4b9d03c5", &["upgrade_ends_a_false_alarm_for_good"]),
-    ("2ef10c65", &["upgrade_ends_a_false_alarm_for_good"]),
-    ("effa9176", &["upgrade_ends_a_false_alarm_for_good"]),
-    ("759a0c3a", &["upgrade_ends_a_false_alarm_for_good"]),
-    (LAST_RELEASE, &["upgrade_ends_a_false_alarm_for_good"]),
+    (
+        "a8118e6a",
+        &["upgrade::stored_data", "upgrade_ends_a_false_alarm"],
+    ),
+    ("01413906", STORED),
+    ("4b9d03c5", STORED),
+    ("2ef10c65", STORED),
+    ("effa9176", STORED),
+    ("759a0c3a", STORED),
+    (LAST_RELEASE, &[TESTS, "--skip=upgrade_ends_a_false_alarm"]),
 ];
 /// Filter for the tests that need a release.
 pub(crate) const TESTS: &str = "upgrade::";
@@ -25,12 +30,11 @@ pub(crate) const TESTS: &str = "upgrade::";
 /// Runs the tests.
 pub(crate) fn run(_: &[String]) -> Outcome {
     build_server(ci::PROFILE)?;
-    for (commit, skipped) in RELEASES {
+    for (commit, filters) in RELEASES {
         let mut test = cargo();
         test.args(["test", "--package=quorate-integration-tests", "--test=it"]);
         test.args(["--profile", ci::PROFILE]);
-        test.args(["--", "--ignored", TESTS]);
-        test.args(skipped.iter().flat_map(|name| ["--skip", name]));
+        test.args(["--", "--ignored"]).args(filters);
         run_command(test.env("QUORATE_RELEASED_BIN", build_released(commit)?))?;
     }
     Ok(())

@@ -272,7 +272,7 @@ impl Disk for PinnedDisk {
     /// Renames a file, and updates the recorded paths of open files: the moved one gets the new path, and a replaced
     /// one is forgotten, so that `find_lost_file` reports neither.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        // Another process, such as a downgrade, may have renamed an open file to `to`. It must count as replaced too.
+        // Another process may have renamed an open file to `to`. It must count as replaced too.
         self.adopt_name(to);
         // Both files are left out of `names` during the system call, so that `find_lost_file` never sees a state in
         // between.

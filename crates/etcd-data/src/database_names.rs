@@ -86,33 +86,6 @@ pub fn restore_link(disk: &dyn Disk, dirs: &Directories) -> Result<Option<PathBu
     Ok(moved)
 }
 
-/// Removes the link and renames the database to `quorate.db`, as releases before 0.1.3 expect. The member may be
-/// running; its next start adds the link again. If there were two different copies, returns the path to which the
-/// unused one was moved.
-///
-/// # Errors
-/// [`Error::NoMember`], [`Error::Converting`], and those of [`restore_link`].
-///
-/// # Durability
-/// The name is durable when this returns.
-pub fn remove_link(disk: &dyn Disk, dirs: &Directories) -> Result<Option<PathBuf>, Error> {
-    if exists(disk, &Journal::path(dirs))? {
-        return Err(Error::Converting(dirs.data.clone()));
-    }
-    if find_format(disk, dirs)? != Some(Format::Quorate) {
-        return Err(Error::NoMember {
-            dir: dirs.data.clone(),
-            format: Format::Quorate,
-        });
-    }
-    // With the link in place, a single rename suffices, and a running member still finds the file. So no lock is needed then.
-    let _locks = match dirs.lacks_link(disk)? {
-        true => Some(dirs.lock_existing(disk, OpenMode::ReadWrite)?),
-        false => None,
-    };
-    dirs.unlink_database(disk)
-}
-
 impl Directories {
     /// Returns true if there is a database of this format, under the name that [`Self::database`] returns.
     ///

@@ -10,7 +10,6 @@ use crate::{Format, remedy};
 /// Error of converting or inspecting a data directory. The directory is unchanged, except that [`Error::Io`] may leave a
 /// committed conversion, which the next call completes.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// Another process holds the lock of this file.
     #[error("{0} is locked by another process; stop the member first")]
@@ -74,9 +73,6 @@ pub enum Error {
         "there are two databases in {0}, db and quorate.db; move away the one that does not belong to the WAL"
     )]
     TwoDatabases(PathBuf),
-    /// The database lacks the link with this path. Nothing needs the link, so this exists only for programs that name it.
-    #[error("the link to the database is missing; run `ln -s db {0}`")]
-    LinkMissing(PathBuf),
     /// A database of etcd has replaced the one that belongs to Quorate's log.
     #[error(
         "{0} is a snapshot or database of etcd, but the WAL is Quorate's; to use that file, restore it into a new directory with \

@@ -77,7 +77,7 @@ mod v2_store;
 pub use {quorate_core, quorate_disk, quorate_proto, quorate_wal};
 
 #[doc(hidden)]
-pub use database_names::{link_database, remove_link, restore_link};
+pub use database_names::{link_database, restore_link};
 #[doc(hidden)]
 pub use defragment::defragment_etcd;
 pub use directories::{Directories, Format};

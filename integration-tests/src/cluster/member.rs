@@ -252,7 +252,6 @@ impl Member {
     /// It is already running.
     pub(super) fn spawn(&mut self) -> Outcome {
         assert!(self.child.is_none(), "{} runs already", self.name);
-        self.binary.prepare(&self.data_dir())?;
         self.child = Some(self.launch()?);
         self.is_paused = false;
         Ok(())

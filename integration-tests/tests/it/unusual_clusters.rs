@@ -115,6 +115,15 @@ impl Members {
         self.servers[n] = self.setups[n].start().unwrap();
     }
 
+    /// Stops all members, and then starts them with another program.
+    pub(crate) fn restart_all(&mut self, program: &Binary) {
+        for (n, server) in self.servers.iter_mut().enumerate() {
+            server.terminate().unwrap();
+            link(&self.links, n, program);
+        }
+        self.servers = start_all(&self.setups);
+    }
+
     /// Checks that all members run and take writes, also after several comparisons.
     pub(crate) fn assert_healthy(&mut self) {
         thread::sleep(COMPARISONS_TIME);

@@ -1,4 +1,5 @@
-//! Rolling upgrades from the last release under load, and the way back. `cargo xtask upgrade` builds that release and runs them.
+//! Upgrades under load: of the data of each release, and one member at a time from the last release and back. `cargo xtask upgrade`
+//! builds the releases and runs them.
 
 use std::collections::BTreeSet;
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
@@ -69,6 +70,18 @@ fn roll(members: &mut Members, program: &Binary) {
 }
 
 #[test]
+#[ignore = "needs a release: cargo xtask upgrade"]
+fn stored_data_opens() {
+    let _machine_lock = lock_machine();
+    let mut members = Members::start([&released(); 3], Difference::None);
+    under_load(&mut members, |members| {
+        members.assert_healthy();
+        members.restart_all(&quorate());
+        members.assert_healthy();
+    });
+}
+
+#[test]
 #[ignore = "needs the last release: cargo xtask upgrade"]
 fn upgrade_and_way_back_raise_no_alarm() {
     let _machine_lock = lock_machine();
@@ -93,7 +106,7 @@ fn cluster_founded_by_both_releases_goes_back_without_alarm() {
 }
 
 #[test]
-#[ignore = "needs the last release: cargo xtask upgrade"]
+#[ignore = "needs release 0.1.0: cargo xtask upgrade"]
 fn upgrade_ends_a_false_alarm_for_good() {
     let _machine_lock = lock_machine();
     for difference in [Difference::Names, Difference::MaxLearners] {
@@ -111,10 +124,9 @@ fn upgrade_ends_a_false_alarm_for_good() {
         };
         wait_for_alarm(&members, true);
         under_load(&mut members, |members| {
-            (0..3).for_each(|n| members.restart(n, &quorate()));
+            members.restart_all(&quorate());
             wait_for_alarm(members, false);
             members.assert_healthy();
-            roll(members, &released());
         });
     }
 }

@@ -97,11 +97,7 @@
 {{- end }}
 {{- end }}
 {{- end }}
-{{- /* The hook's list may be that of a failed resize. It counts only for chart 0.1.2, which has no other. */}}
-{{- $list := "" }}
-{{- range list "-members" "-peers" }}
-{{- $list = lookup "v1" "ConfigMap" $.Release.Namespace (print $name .) | dig "data" "initial-cluster" $list }}
-{{- end }}
+{{- $list := lookup "v1" "ConfigMap" .Release.Namespace (print $name "-peers") | dig "data" "initial-cluster" "" }}
 {{- $listed := splitList "," $list | len }}
 {{- if and (gt $listed $count) (lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-%d" $name $count)) }}
 {{- fail (printf "the volumes hold a cluster of %d members. Install with replicaCount=%d, and scale down afterward" $listed $listed) }}

@@ -9,6 +9,3 @@ metadata:
 data:
   size: {{ quote .Values.replicaCount }}
   surplus: {{ join "," $surplus | quote }}
-  # Pods of chart 0.1.2 read these two until the rollout replaces them.
-  initial-cluster: {{ include "quorate.initialCluster" . | quote }}
-  state: existing

@@ -21,7 +21,6 @@ pub(crate) enum Action {
     CheckPerf,
     Compaction,
     Completion,
-    DataDowngrade,
     DataDropEtcd,
     DataExportLog,
     DataInspect,

@@ -14,12 +14,6 @@ pub(super) const DATA: Command = command_group(
     "Inspects and converts a member's data directory",
     &[
         subcommand(
-            "downgrade <data-dir>",
-            "Prepares a data directory for release 0.1.2 or earlier",
-            FLAGS,
-            Action::DataDowngrade,
-        ),
-        subcommand(
             "drop-etcd <data-dir>",
             "Removes the etcd files that were kept after migration",
             FLAGS,

@@ -170,20 +170,6 @@ pub(super) fn to_etcd(invocation: &Invocation) -> Outcome {
     Ok(())
 }
 
-/// Runs `data downgrade`: gives the database the name that releases before 0.1.3 expect.
-pub(super) fn downgrade(invocation: &Invocation) -> Outcome {
-    let (data_dir, dirs) = directories(invocation)?;
-    // Those releases expect one database file, without the symbolic link to it that later releases add.
-    let second_copy = quorate_etcd_data::remove_link(&RealDisk, &dirs).map_err(failure)?;
-    report_second_copy(second_copy);
-    let text = format!(
-        "Prepared {} for release 0.1.2 or earlier; the next start of a later release undoes this\n",
-        data_dir.display()
-    );
-    print(text.as_bytes());
-    Ok(())
-}
-
 /// Says where a second copy of the database was moved, if there was one.
 pub(super) fn report_second_copy(moved: Option<PathBuf>) {
     if let Some(path) = moved {

@@ -170,7 +170,6 @@ fn usage_failure(program: &str, text: &str) -> Failure {
 /// Runs a command: directly if it only works on files, otherwise on a new tokio runtime.
 fn run_action(action: Action, invocation: Invocation) -> Outcome {
     match action {
-        Action::DataDowngrade => data::downgrade(&invocation),
         Action::DataDropEtcd => data::drop_etcd(&invocation),
         Action::DataExportLog => data::export_log(&invocation),
         Action::DataInspect => data::inspect(&invocation),
@@ -312,7 +311,6 @@ async fn run(action: Action, invocation: Invocation) -> Outcome {
         | Action::DataDropEtcd
         | Action::DataExportLog
         | Action::DataInspect
-        | Action::DataDowngrade
         | Action::DataSalvage
         | Action::DataToEtcd
         | Action::DefragOffline

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use quorate_integration_tests::ServerSetup;
+use quorate_integration_tests::{Binary, ServerSetup};
 
 use super::{FAST, Site};
 use crate::launch::quorate;
@@ -15,14 +15,25 @@ fn has_verified_base(site: &Site) -> bool {
 }
 
 #[test]
+#[ignore = "needs a release: cargo xtask upgrade"]
+fn stored_archive_is_continued() {
+    continue_archive(&[released(), quorate(), quorate(), quorate()]);
+}
+
+#[test]
 #[ignore = "needs the last release: cargo xtask upgrade"]
-fn archive_is_continued_by_the_upgraded_member_and_on_the_way_back() {
+fn archive_is_continued_on_the_way_back() {
+    continue_archive(&[released(), quorate(), released(), quorate()]);
+}
+
+/// Lets each program in turn write one key to the same directory and archive. Then restores three moments.
+fn continue_archive(programs: &[Binary; 4]) {
     let site = Site::in_directory();
     let current = quorate();
     let url = format!("--backup-url={}", site.url);
     let data_dir = site.dir.path().join("data");
     let mut is_first_base_verified = None;
-    for (revision, binary) in (2..).zip([&released(), &current, &released(), &current]) {
+    for (revision, binary) in (2..).zip(programs) {
         let setup = ServerSetup::new(binary).unwrap().with_data_dir(&data_dir);
         let member = setup.with_args(&[&url, FAST]);
         let mut server = member.start().unwrap();

@@ -136,22 +136,6 @@ fn two_databases_of_different_lineages_are_both_kept() {
 }
 
 #[test]
-fn downgrade_leaves_one_name_even_while_the_member_runs() {
-    let setup = new_member(&[]);
-    let downgrade = format!("data downgrade {}", setup.data_dir().display());
-    let has_one_name = "test ! -e db; test ! -L quorate.db; test -f quorate.db";
-    session(&setup, &["put k old", &downgrade, "defrag", "put k new"]);
-    sh(&setup, has_one_name);
-    for script in ["true", "rm quorate.db"] {
-        assert_eq!(session(&setup, &["get k"]), "k\nnew\n");
-        sh(&setup, script);
-        ok(&setup, &downgrade);
-        ok(&setup, &downgrade);
-        sh(&setup, has_one_name);
-    }
-}
-
-#[test]
 fn snapshot_that_is_copied_over_db_is_recognized() {
     let setup = new_member(&[]);
     let save = format!("snapshot save {}/copy", snap(&setup).display());

@@ -335,7 +335,7 @@ fn assert_stays_healthy(setup: &ServerSetup, meanwhile: impl FnOnce()) {
 }
 
 #[test]
-fn linked_directories_and_a_downgrade_are_no_loss() {
+fn linked_directories_are_no_loss() {
     let setup = with_small_segments();
     let elsewhere = tempfile::tempdir().unwrap();
     for name in ["data/member", "snap", "wal"] {
@@ -347,10 +347,7 @@ fn linked_directories_and_a_downgrade_are_no_loss() {
     link("data", &setup.data_dir());
     link("snap", &setup.data_dir().join("member/snap"));
     link("wal", &setup.data_dir().join("member/wal"));
-    assert_stays_healthy(&setup, || {
-        let dir = setup.data_dir();
-        ok(&setup, &format!("data downgrade {}", dir.display()));
-    });
+    assert_stays_healthy(&setup, || {});
 }
 
 #[test]

@@ -42,8 +42,6 @@ const EXEMPT: &[&str] = &[
     "still have the lost keys",
     "can be salvaged",
     "the member is not ready",
-    // Only earlier releases return it.
-    "the link to the database is missing",
 ];
 /// Part of another message. It is compared exactly, because real reasons contain it.
 const NO_OWNER: &str = "no member";

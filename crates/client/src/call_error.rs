@@ -9,7 +9,6 @@ use crate::channel::ConnectError;
 
 /// Error of a failed call.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub enum CallError {
     /// The settings name no endpoint.
     NoEndpoints,
@@ -63,7 +62,7 @@ impl std::fmt::Display for CallError {
 
 impl Error for CallError {}
 
-/// Message with which a member refuses a call, so that the client tries another one. It has no files, or lags and runs release 0.1.2.
+/// Message with which a member refuses a call, so that the client tries another one. It has no files.
 const BEHIND: &str = "there is no connection available";
 
 /// Message with which a learner refuses a call.

@@ -257,7 +257,7 @@ impl Cluster {
                 let is_learner =
                     context.member.is_learner && kind == ConfChangeType::ConfChangeAddLearnerNode;
                 let learners = || self.members.values().filter(|m| m.is_learner).count();
-                // A change without a limit comes from etcd or an earlier release. Those check nothing before they propose,
+                // A change without a limit comes from etcd, or from the log of an earlier release. Those check nothing before they propose,
                 // and apply it with their own flag. Only this member's flag can then lead to the same result as theirs.
                 if is_learner && learners() >= context.max_learners.unwrap_or(self.max_learners) {
                     return Err(ChangeError::TooManyLearners);

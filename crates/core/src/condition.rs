@@ -17,7 +17,7 @@ pub struct Condition {
 }
 
 impl Condition {
-    /// Condition that is assumed for a member that tells none: etcd, or an earlier release.
+    /// Condition that is assumed for a member that tells none, as etcd.
     pub const UNTOLD: Self = Self {
         room_bytes: u64::MAX,
         is_damaged: false,

@@ -138,7 +138,7 @@ pub struct MemberActivity {
     pub name: String,
     /// Reason why it has told nothing.
     pub error: Option<String>,
-    /// True if it is connected, but is etcd or an earlier release.
+    /// True if it is connected, but is etcd.
     pub is_foreign: bool,
     /// Its data, if it has an `error` because it serves no clients yet.
     pub waiting: Option<Waiting>,
@@ -203,7 +203,7 @@ pub struct HistoryResponse {
     pub has_deletions: bool,
     /// True if the member reaches no leader, so that there may be newer versions.
     pub is_stale: bool,
-    /// The times of the revisions, if they were asked for. They are empty before release 0.1.6.
+    /// The times of the revisions, if they were asked for.
     pub times: RevisionTimes,
     /// Their users.
     pub users: RevisionUsers,

@@ -181,7 +181,7 @@ impl Rules {
     }
 
     /// Returns the index and the matched length of each rule with a `*` that matches a key, and of the longest one without.
-    pub(crate) fn matches(&self, key: &[u8]) -> impl Iterator<Item = (usize, usize)> {
+    fn matches(&self, key: &[u8]) -> impl Iterator<Item = (usize, usize)> {
         // The lengths descend, so the first match is the longest.
         let longest_plain = self.lengths.iter().find_map(|&len| {
             let prefix = key.get(..len)?;
@@ -275,17 +275,11 @@ mod tests {
     }
 
     #[test]
-    fn changed_and_doubtful_rules_get_a_warning() {
+    fn doubtful_rules_get_a_warning() {
         let warnings = |lines: &[&str]| parse(lines).unwrap().warnings();
         assert_eq!(
             warnings(&["prefix=/*/", "prefix=/platform/", "prefix=/team-b/events/"]),
             [""; 0]
-        );
-        assert_eq!(
-            warnings(&["prefix=/*/events/", "prefix=/web/", "prefix=/payments/"]),
-            [
-                "keys such as \"/payments/events/\" count toward rule-1; up to release 0.1.2 they counted toward rule-3"
-            ]
         );
         assert_eq!(warnings(&["prefix=/a/,/b/", "prefix=^/a/.*/"]).len(), 2);
     }

@@ -123,7 +123,7 @@ fn root_cause(error: &hyper::Error) -> String {
 }
 
 impl Error {
-    /// Returns true if a member does not know the topic of a request: it is etcd, or an earlier release.
+    /// Returns true if a member does not know the topic of a request: it is etcd.
     #[doc(hidden)]
     #[must_use]
     pub fn is_unknown_topic(&self) -> bool {

@@ -49,9 +49,9 @@ pub struct LineageSummary {
     pub lists_asker: bool,
     /// Checksum of its `--initial-cluster-token`.
     pub token: Option<u32>,
-    /// Peer URLs by member name, as its `--update-peer-urls` lists them; empty without that flag. `None` before release 0.1.6.
+    /// Peer URLs by member name, as its `--update-peer-urls` lists them; empty without that flag. `None` if it does not tell.
     pub new_peer_urls: Option<BTreeMap<String, Vec<String>>>,
-    /// Peer URLs by member name in its `--initial-cluster`. It is empty before release 0.1.6.
+    /// Peer URLs by member name in its `--initial-cluster`.
     pub initial_cluster: BTreeMap<String, Vec<String>>,
     /// Peer URLs by member id, from the updates in its log that it has not applied. It is empty before release 0.1.7.
     pub logged_peer_urls: BTreeMap<u64, Vec<String>>,

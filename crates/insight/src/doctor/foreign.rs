@@ -33,22 +33,12 @@ impl Report {
                     peer.reporters.push(label.clone());
                 }
             }
-            for (kind, _) in metrics
-                .series("quorate_foreign_peers")
-                .filter(|(_, count)| *count > 0.0)
-            {
-                let cause = match kind[..] {
-                    // The findings about the ignored peers already cover this.
-                    ["history"] if !peers.is_empty() => continue,
-                    // Release 0.1.2 reports only the number.
-                    ["history"] => {
-                        format!("a member with a different lineage is connected to {label}")
-                    }
-                    _ => format!(
-                        "a member of another cluster calls {label} or uses the address of one of its peers"
-                    ),
-                };
-                let problem = format!("Clients may get different data: {cause}.");
+            // The findings about the ignored peers cover those with another lineage.
+            let mut kinds = metrics.series("quorate_foreign_peers");
+            if kinds.any(|(kind, count)| kind[..] == ["cluster"] && count > 0.0) {
+                let problem = format!(
+                    "Clients may get different data: a member of another cluster calls {label} or uses the address of one of its peers."
+                );
                 self.add("foreign", Some(examined), problem, FOREIGN_REMEDY)
                     .critical();
             }

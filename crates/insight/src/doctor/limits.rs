@@ -110,7 +110,7 @@ impl Report {
             .any(|(rules, guard)| *rules != "none" || *guard == "enforce");
         if has_limits && !labels_without_limits.is_empty() {
             let problem = format!(
-                "limits are not enforced by members that run etcd or an earlier release: {}",
+                "limits are not enforced by members that run etcd: {}",
                 labels_without_limits.join(", ")
             );
             self.add(
@@ -143,7 +143,7 @@ mod tests {
             .map(|rules| format!("quorate_limits_info{{guard=\"warn\",rules=\"{rules}\"}} 1\n"));
         assert_eq!(problems([&none, ""]) + &problems([&some, &some]), "");
         assert!(problems([&none, &some]).contains("the limits differ"));
-        assert!(problems([&some, ""]).ends_with("earlier release: (2)"));
+        assert!(problems([&some, ""]).ends_with("run etcd: (2)"));
         let reached =
             some.clone() + "quorate_limit_reached_prefixes{mode=\"warn\",rule=\"teams\"} 2";
         assert_eq!(

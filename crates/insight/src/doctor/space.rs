@@ -22,7 +22,6 @@ impl Report {
         // If the WAL's disk is low and has less than half the free space of the data's disk, the general warning is
         // more urgent.
         let is_wal_worse = wal_free < FREE_BYTES_MIN.min(data_free / 2);
-        // Members of earlier releases do not report these two sizes, and only get the general warning below.
         if let Some(file_size) = metrics.value("quorate_backend_file_bytes").map(bytes)
             && let Some(volume_size) = of_dir("quorate_disk_size_bytes", "data")
             && data_free < FREE_BYTES_MIN.max(file_size)

@@ -12,9 +12,6 @@ use crate::queue::LocalClient;
 
 /// Topic of a request for the newest digest. It has no body.
 pub(crate) const DIGEST_TOPIC: &str = "running-digest";
-/// Topics of earlier releases, which stop members and raise alarms on different digests alone. The response is empty: for them,
-/// this member's digest is unknown.
-pub(crate) const EARLIER_TOPICS: [&str; 2] = ["digest", "diverged"];
 
 /// Longest time for a response.
 const TIMEOUT: Duration = Duration::from_secs(1);

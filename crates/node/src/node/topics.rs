@@ -8,7 +8,7 @@ use quorate_transport::RejectReason;
 
 use crate::extras::insight::SharedInsight;
 use crate::healing::comparison::{Comparer, DIVERGED_TOPIC};
-use crate::healing::digests::{DIGEST_TOPIC, EARLIER_TOPICS, handle_digest_request};
+use crate::healing::digests::{DIGEST_TOPIC, handle_digest_request};
 use crate::healing::learners::{
     JOIN_TOPIC, PROMOTE_TOPIC, handle_join_request, handle_promote_request,
 };
@@ -91,7 +91,6 @@ impl Topics {
             BACKUP_TOPIC => Ok(self.backup_report.bytes()),
             RECORDS_TOPIC => self.insight.handle_records_request(&body),
             ACTIVITY_TOPIC => self.insight.handle_activity_request(body).await,
-            _ if EARLIER_TOPICS.contains(&topic) => Ok(Bytes::new()),
             _ => Err(RejectReason::unknown_topic(topic)),
         }
     }

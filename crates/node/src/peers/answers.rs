@@ -20,7 +20,7 @@ pub struct Answer {
     pub is_caller: bool,
     /// Its list of members.
     pub reply: Reply,
-    /// Its lineage summary, unless it is etcd, an earlier release, or has no copy.
+    /// Its lineage summary, unless it is etcd, or has no copy.
     pub summary: Option<LineageSummary>,
 }
 
@@ -103,7 +103,7 @@ async fn ask(
     match handshake.await {
         Ok(body) => (reply, decode_summary(&body)),
         Err(error) if error.is_unknown_topic() => (reply, None),
-        // Count it as silent. A list without a summary would mean that it runs etcd or an earlier release.
+        // Count it as silent. A list without a summary would mean that it runs etcd.
         Err(_) => (Reply::Silent, None),
     }
 }

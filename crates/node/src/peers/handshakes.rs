@@ -163,7 +163,7 @@ impl Handshakes {
                     body,
                     this.cluster.timeout,
                 );
-                // `Untold` means that the peer has responded without a summary, as etcd and earlier releases do.
+                // `Untold` means that the peer has responded without a summary, as etcd does.
                 let introduction = match response.await {
                     Ok(body) => this
                         .decode(&body)

@@ -14,7 +14,6 @@ use crate::peers::ClusterClient;
 use crate::queue::{Event, Report};
 
 /// Topic of the request. Its body is a [`LeaderReport`], or empty. The response is a [`QuotaUsage`] and then a [`Condition`].
-/// Earlier releases ignore the body, and neither send nor read a condition.
 pub(crate) const QUOTA_TOPIC: &str = "quota";
 
 /// Longest time for a response.
@@ -92,7 +91,7 @@ pub(crate) fn pass_reports(member: &mut Member, reports: Vec<(MemberId, Option<R
 
 /// Encodes the body of a request.
 ///
-/// **Shape**: term and commit index, each with 8 bytes, big endian. Release 0.1.2 may add a third number, which is ignored.
+/// **Shape**: term and commit index, each with 8 bytes, big endian. Further bytes are ignored.
 fn encode_request(report: LeaderReport) -> Bytes {
     let numbers = [report.term, report.committed].into_iter();
     numbers.flat_map(u64::to_be_bytes).collect()
@@ -141,7 +140,7 @@ fn encode((usage, condition): &Report) -> Bytes {
     bytes.freeze()
 }
 
-/// Decodes a response; see [`encode`]. That of an earlier release ends after the quota usage.
+/// Decodes a response; see [`encode`].
 fn decode(mut bytes: Bytes) -> Option<Report> {
     let limit_bytes = bytes.try_get_i64().ok()?;
     bytes.try_get_i64().ok()?;
@@ -154,9 +153,6 @@ fn decode(mut bytes: Bytes) -> Option<Report> {
             _ => return None,
         },
     };
-    if bytes.is_empty() {
-        return Some((usage, Condition::UNTOLD));
-    }
     let room_bytes = bytes.try_get_u64().ok()?;
     let bits = bytes.try_get_u8().ok()?;
     let unreached_count = bytes.try_get_u16().ok()?;
@@ -178,9 +174,6 @@ fn decode(mut bytes: Bytes) -> Option<Report> {
 mod tests {
     use super::*;
 
-    /// Length of the response of an earlier release.
-    const USAGE_BYTES: usize = 17;
-
     #[test]
     fn encoded_report_decodes_to_same_value_and_invalid_one_is_rejected() {
         for (n, (limit_bytes, space)) in (0..).zip([
@@ -200,11 +193,10 @@ mod tests {
             let bytes = encode(&report);
             assert_eq!(decode(bytes.clone()), Some(report));
             for len in 0..bytes.len() {
-                let earlier = (len == USAGE_BYTES).then_some((usage, Condition::UNTOLD));
-                assert_eq!(decode(bytes.slice(..len)), earlier);
+                assert_eq!(decode(bytes.slice(..len)), None);
             }
         }
-        assert_eq!(decode(Bytes::from_static(&[3; USAGE_BYTES])), None);
+        assert_eq!(decode(Bytes::from_static(&[3; 64])), None);
     }
 
     #[test]

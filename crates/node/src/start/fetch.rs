@@ -52,7 +52,7 @@ impl<'a> Rows<'a> {
         };
         if fault == Fault::Damage {
             // Reporting the damage lets the source leave this member out of the majority that must confirm its state.
-            // An earlier release refuses the request, and then needs a majority of all voters.
+            // If the request fails, the source needs a majority of all voters.
             let _ = rows.ask(Request::Damaged(own.member_id));
         }
         let transfer = rows.ask(Request::Open(own.member_id))?.try_get_u64();

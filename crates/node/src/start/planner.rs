@@ -78,7 +78,7 @@ pub struct Decision {
 pub enum VoterReply {
     /// The cluster has no member with the peer URLs.
     NotListed,
-    /// All voters are etcd, or earlier releases.
+    /// All voters are etcd.
     Unsupported,
 }
 

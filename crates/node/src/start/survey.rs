@@ -24,7 +24,7 @@ impl Answer {
         self.list()?.members.iter().find(|m| m.id == id)
     }
 
-    /// Returns true if it is etcd or an earlier release, in a cluster that has had a leader.
+    /// Returns true if it is etcd, in a cluster that has had a leader.
     fn is_untold(&self) -> bool {
         self.summary.is_none() && self.has_had_leader()
     }
@@ -398,7 +398,7 @@ impl<'a> Survey<'a> {
         let own = &copy.summary;
         let can_vote = |answer: &Answer, id: u64| {
             let Some(summary) = &answer.summary else {
-                // A running member of etcd or of an earlier release sends no summary, and is assumed to be able to
+                // A running member of etcd sends no summary, and is assumed to be able to
                 // vote.
                 return answer.is_untold();
             };

@@ -50,7 +50,7 @@ const STRANGERS_MAX: usize = 64;
 pub enum Introduction {
     /// The peer has told it.
     Told(LineageSummary),
-    /// The peer is etcd, or an earlier release.
+    /// The peer is etcd.
     Untold,
     /// The peer has not responded.
     Failed,

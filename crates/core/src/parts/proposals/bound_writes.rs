@@ -7,10 +7,10 @@
 //! | the write | after a change of leader |
 //! |---|---|
 //! | is bound | is proposed again |
-//! | went to etcd or to an earlier release, which may pass it on | waits for its result or its timeout |
+//! | went to etcd, which may pass it on | waits for its result or its timeout |
 //! | was bound, and a snapshot has replaced entries since | the same, because the snapshot may contain it |
 //!
-//! An earlier release rejects a proposal with a term, and etcd ignores one of an earlier term. So it does no harm if the
+//! etcd ignores a proposal of an earlier term. So it does no harm if the
 //! leader comes back as another program, and gets the message only then.
 //!
 //! Differs from etcd, where a write that is lost with its leader waits for its timeout.

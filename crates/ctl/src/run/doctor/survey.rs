@@ -74,7 +74,7 @@ impl Survey {
         }
         brief.mark_closed(&mut members, &responses).await;
         // A connected Quorate member would have reported through its peers. So a member can be connected and yet silent
-        // only if it is not in `activities`, or is foreign: etcd or an earlier release.
+        // only if it is not in `activities`, or runs etcd.
         mark_connected(&mut members, |id| {
             activities
                 .iter()

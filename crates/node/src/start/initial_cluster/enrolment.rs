@@ -21,7 +21,7 @@ enum Attempt {
     Listed(InitialClusterConfig),
     Added,
     Failed(String),
-    /// All these members are etcd, or earlier releases.
+    /// All these members are etcd.
     Unsupported(ClusterId, Vec<Member>),
     /// These members add one only for a client with a certificate.
     NeedsClient(ClusterId, Vec<Member>),

@@ -304,12 +304,12 @@ impl Cluster for Caller<'_> {
         request
     }
 
-    /// Describes members that cannot report their own health, because they run etcd or an earlier release. This member
+    /// Describes members that cannot report their own health, because they run etcd. This member
     /// does not ask them at their client URLs, so they are marked as only known to be connected.
     async fn examine(&self, members: Vec<pb::Member>) -> Vec<Examined> {
         let connected = |member| Examined {
             is_only_connected: true,
-            ..Examined::unseen(member, "it is etcd or an earlier release".to_owned())
+            ..Examined::unseen(member, "it is etcd".to_owned())
         };
         members.into_iter().map(connected).collect()
     }

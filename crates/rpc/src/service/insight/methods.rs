@@ -380,7 +380,7 @@ async fn activities(
             let mut activity = match response {
                 Ok(json) => serde_json::from_slice(&json)
                     .unwrap_or_else(|_| failed("its response is malformed", false)),
-                Err(MemberError::Foreign) => failed("it is etcd or an earlier release", true),
+                Err(MemberError::Foreign) => failed("it is etcd", true),
                 Err(MemberError::Other(error)) => failed(&error, false),
             };
             activity.waiting = waiting.filter(|_| activity.error.is_some());

@@ -85,7 +85,7 @@ pub struct ConsoleOptions {
 /// Reason why another member has told nothing.
 #[derive(Debug)]
 pub enum MemberError {
-    /// It is connected, but is etcd or an earlier release.
+    /// It is connected, but is etcd.
     Foreign,
     /// Any other reason.
     Other(String),

@@ -50,7 +50,7 @@ pub(super) async fn gather(
                 Ok(records) => return Ok((name, records)),
                 Err(_) => "its response is malformed".to_owned(),
             },
-            Err(MemberError::Foreign) => "it is etcd or an earlier release".to_owned(),
+            Err(MemberError::Foreign) => "it is etcd".to_owned(),
             Err(MemberError::Other(error)) => error,
         };
         Err(format!("{name}: {reason}"))

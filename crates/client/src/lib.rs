@@ -20,7 +20,7 @@
 //! let mut settings = Settings::default();
 //! settings.endpoints = vec!["https://etcd.example.com:2379".into()];
 //! let client = Client::new(settings).await?;
-//! let status: StatusResponse = client.call("Maintenance/Status", &StatusRequest {}, None, RetryPolicy::Repeatable).await?;
+//! let status: StatusResponse = client.call("Maintenance/Status", &StatusRequest::default(), None, RetryPolicy::Repeatable).await?;
 //! # Ok(())
 //! # }
 //! ```

@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use quorate_proto::etcdserverpb as pb;
-use quorate_proto::scrub::ScrubStatus;
 use quorate_proto::{ClusterId, MemberId};
 
 use crate::Cluster;
@@ -50,7 +49,7 @@ pub struct MemberStatus {
     details: RwLock<StatusDetails>,
     quota_usage: RwLock<Option<QuotaUsage>>,
     applied_times: Mutex<AppliedTimes>,
-    scrub: Mutex<ScrubStatus>,
+    scrub: Mutex<pb::ScrubStatus>,
     wants_comparison: AtomicBool,
     read_replica: AtomicBool,
     shadow: AtomicBool,
@@ -211,7 +210,7 @@ impl MemberStatus {
 
     /// Returns the state of the scrubber. Setting `is_busy` requests a round.
     #[doc(hidden)]
-    pub fn scrub(&self) -> MutexGuard<'_, ScrubStatus> {
+    pub fn scrub(&self) -> MutexGuard<'_, pb::ScrubStatus> {
         self.scrub.lock()
     }
 

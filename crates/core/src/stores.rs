@@ -5,7 +5,6 @@ use quorate_auth::{AuthStore, Identity, Stage};
 use quorate_backend::Backend;
 use quorate_lease::Lessor;
 use quorate_mvcc::{ReadLimit, Store, WorkMeter};
-use quorate_proto::alarms::Alarm;
 use quorate_proto::etcdserverpb::{self as pb, AlarmType};
 
 use crate::alarms::Alarms;
@@ -61,14 +60,14 @@ impl Stores {
                 | Request::LeaseGrant(_)
                 | Request::LeaseRevoke(_)
         );
-        for &alarm in Alarm::ALL {
+        for alarm in AlarmType::ALL {
             if !self.alarms.has(alarm as i32) {
                 continue;
             }
             match alarm {
-                Alarm::Corrupt if writes => return Err(Error::Corrupt),
-                Alarm::NoSpace if quota::cost(request) > 0 => return Err(Error::NoSpace),
-                Alarm::Corrupt | Alarm::NoSpace => {}
+                AlarmType::Corrupt if writes => return Err(Error::Corrupt),
+                AlarmType::Nospace if quota::cost(request) > 0 => return Err(Error::NoSpace),
+                AlarmType::Corrupt | AlarmType::Nospace | AlarmType::None => {}
             }
         }
         Ok(())
@@ -92,9 +91,9 @@ impl Stores {
             }
             self.lessor.iter_keys(id).take_while(move |_| fits)
         };
-        let result = self
-            .auth
-            .authorize(identity, Stage::Apply, &request.operation(), keys_of);
+        let result =
+            self.auth
+                .authorize_borrowed(identity, Stage::Apply, &request.operation(), keys_of);
         is_complete.get().then_some(result)
     }
 

@@ -3,7 +3,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_proto::alarms::Alarm;
 use quorate_proto::etcdserverpb as pb;
 use serde::Serialize;
 
@@ -251,7 +250,10 @@ pub async fn scan_space(source: &impl Source, prefix: &[u8]) -> Result<Space, Fa
     }
     // Only root may ask for the status. Without it, the sizes of the file stay 0.
     let status = source
-        .call("/etcdserverpb.Maintenance/Status", pb::StatusRequest {})
+        .call(
+            "/etcdserverpb.Maintenance/Status",
+            pb::StatusRequest::default(),
+        )
         .await;
     let status: pb::StatusResponse = status.unwrap_or_default();
     Ok(Space {
@@ -260,7 +262,7 @@ pub async fn scan_space(source: &impl Source, prefix: &[u8]) -> Result<Space, Fa
         file_bytes: status.db_size,
         free_bytes: status.db_size.saturating_sub(status.db_size_in_use),
         quota_bytes: status.db_size_quota,
-        is_full: StatusError::Alarm(Alarm::NoSpace).is_in(&status),
+        is_full: StatusError::Alarm(pb::AlarmType::Nospace).is_in(&status),
         ..Space::default()
     })
 }

@@ -1,5 +1,5 @@
 //! The errors and warnings of a status. The protocol carries them as text, and only this file interprets that.
-use quorate_proto::alarms::Alarm;
+use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::etcdserverpb::StatusResponse;
 
 /// Text between a warning about the backup and its cause.
@@ -21,7 +21,7 @@ pub enum StatusError {
     /// The member has no leader.
     NoLeader,
     /// This alarm is active.
-    Alarm(Alarm),
+    Alarm(AlarmType),
     /// The database is near its quota.
     Quota,
     /// The disk is nearly full.
@@ -47,8 +47,8 @@ impl StatusError {
             (BACKUP_CAUSE, Self::Backup),
             ("no leader", Self::NoLeader),
         ];
-        let alarms = Alarm::ALL.iter();
-        let alarms = alarms.map(|&alarm| (alarm.name(), Self::Alarm(alarm)));
+        let alarms = AlarmType::ALL.iter();
+        let alarms = alarms.map(|&alarm| (alarm.as_str_name(), Self::Alarm(alarm)));
         let others = [
             ("quota", Self::Quota),
             ("disk", Self::Disk),

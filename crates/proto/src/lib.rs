@@ -25,8 +25,6 @@
     reason = "generated code names prost by its full path"
 )]
 
-#[doc(hidden)]
-pub mod alarms;
 pub mod concurrency;
 mod decode;
 mod decoded_size;
@@ -36,11 +34,8 @@ mod id;
 mod raft_message;
 mod redact;
 mod schema;
-#[doc(hidden)]
-pub mod scrub;
+mod status;
 mod version;
-#[doc(hidden)]
-pub mod warnings;
 
 // Messages contain types of these crates.
 pub use bytes;

@@ -1,15 +1,13 @@
 //! Text form of alarms, as in etcd.
 use std::borrow::Cow;
 
-use quorate_proto::alarms::Alarm;
 use quorate_proto::etcdserverpb::{AlarmMember, AlarmType};
 
 /// Returns the name of an alarm type, or its number if it has no name.
 pub(crate) fn alarm_name(kind: i32) -> Cow<'static, str> {
-    match Alarm::of(kind) {
-        Some(alarm) => alarm.name().into(),
-        None if kind == 0 => AlarmType::None.as_str_name().into(),
-        None => kind.to_string().into(),
+    match AlarmType::try_from(kind) {
+        Ok(alarm) => alarm.as_str_name().into(),
+        Err(_) => kind.to_string().into(),
     }
 }
 

@@ -543,7 +543,7 @@ impl Cluster {
     /// # Errors
     /// It does not respond.
     pub fn status(&self, place: Place) -> Result<StatusResponse, Status> {
-        self.call(place, "Maintenance/Status", StatusRequest {})
+        self.call(place, "Maintenance/Status", StatusRequest::default())
     }
 
     /// Returns the member that reports itself as the leader, in the highest term.

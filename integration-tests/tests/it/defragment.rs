@@ -27,7 +27,9 @@ async fn put(client: &Client, key: String, value: Vec<u8>) {
 }
 
 async fn status(client: &Client) -> StatusResponse {
-    let status = client.call("Maintenance/Status", StatusRequest {}).await;
+    let status = client
+        .call("Maintenance/Status", StatusRequest::default())
+        .await;
     status.unwrap()
 }
 

@@ -12,7 +12,7 @@ use quorate_proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, CompactionResponse, DefragmentRequest,
     DefragmentResponse, DeleteRangeResponse, PutResponse, RangeResponse,
 };
-use quorate_proto::warnings::{WITH_WARNINGS, WarnedStatus};
+use quorate_proto::etcdserverpb::{StatusRequest, StatusResponse};
 use tonic::{Code, Status};
 
 use crate::assertions::assert_has;
@@ -161,8 +161,8 @@ fn follower_with_smaller_quota_warns_and_its_alarm_ends_without_an_operator() {
         put(&cluster, small, &format!("big-{number}"), VALUE_BYTES).unwrap();
     }
     let warning = "warning: the database uses 90% of its quota or more";
-    let warned: WarnedStatus = cluster
-        .call(small, "Maintenance/Status", WITH_WARNINGS)
+    let warned: StatusResponse = cluster
+        .call(small, "Maintenance/Status", StatusRequest::WITH_WARNINGS)
         .unwrap();
     assert_eq!(warned.warnings, [warning]);
     assert!(cluster.status(small).unwrap().errors.is_empty());

@@ -4,13 +4,12 @@ use std::rc::Rc;
 
 use quorate_client::{CallError, Client, Deadline, RetryPolicy, Settings};
 use quorate_go_std::strconv::parse_uint;
-use quorate_proto::alarms::Alarm;
+use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::etcdserverpb::{
     AlarmRequest, AlarmResponse, DefragmentRequest, DefragmentResponse, HashKvRequest,
     MemberListRequest, MemberListResponse, MoveLeaderRequest, MoveLeaderResponse, RangeRequest,
     RangeResponse, StatusRequest, StatusResponse,
 };
-use quorate_proto::warnings::{WITH_WARNINGS, WarnedStatus};
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::Instant;
 
@@ -183,7 +182,10 @@ async fn alarms(client: &Client, deadline: Deadline) -> String {
         return String::new();
     }
     let names = answer.alarms.iter().map(|alarm| {
-        let name = Alarm::of(alarm.alarm).map_or("UNKNOWN", Alarm::name);
+        let name = AlarmType::ALL
+            .into_iter()
+            .find(|kind| *kind == alarm.alarm())
+            .map_or("UNKNOWN", |kind| kind.as_str_name());
         format!("{name} ")
     });
     format!("Active Alarm(s): {}", names.collect::<String>())
@@ -202,18 +204,15 @@ pub(super) async fn status(invocation: Invocation) -> Outcome {
         match client
             .call(
                 "Maintenance/Status",
-                &WITH_WARNINGS,
+                &StatusRequest::WITH_WARNINGS,
                 ctx.deadline(),
                 RetryPolicy::Repeatable,
             )
             .await
         {
-            Ok(WarnedStatus {
-                status,
-                warnings,
-                release,
-                ..
-            }) => {
+            Ok(mut status @ StatusResponse { .. }) => {
+                let release = std::mem::take(&mut status.release);
+                let warnings = std::mem::take(&mut status.warnings);
                 let release =
                     (names_releases && !release.is_empty()).then(|| format!("Quorate {release}"));
                 // These go to standard error, so that standard output stays as scripts for etcdctl expect it.
@@ -327,7 +326,7 @@ pub(super) async fn move_leader(invocation: Invocation) -> Outcome {
         let answer: Result<StatusResponse, CallError> = client
             .call(
                 "Maintenance/Status",
-                &StatusRequest {},
+                &StatusRequest::default(),
                 deadline,
                 RetryPolicy::Repeatable,
             )

@@ -191,7 +191,7 @@ async fn promote(ctx: &Connected, id: u64) -> Outcome {
             return if is_voter { Ok(()) } else { Err(failure) };
         }
         let status: pb::StatusResponse =
-            change(ctx, "Maintenance/Status", pb::StatusRequest {}).await?;
+            change(ctx, "Maintenance/Status", pb::StatusRequest::default()).await?;
         committed = status.raft_index;
         sleep(POLL_INTERVAL).await;
     }
@@ -254,10 +254,14 @@ async fn status_of(ctx: &Connected, member: &pb::Member) -> Option<pb::StatusRes
     if member.client_ur_ls.is_empty() {
         return None;
     }
-    let status: pb::StatusResponse =
-        call_member(ctx, member, "Maintenance/Status", pb::StatusRequest {})
-            .await
-            .ok()?;
+    let status: pb::StatusResponse = call_member(
+        ctx,
+        member,
+        "Maintenance/Status",
+        pb::StatusRequest::default(),
+    )
+    .await
+    .ok()?;
     (status.header?.member_id == member.id).then_some(status)
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_client::{CallError, Client, RetryPolicy};
 use quorate_core::humanized;
-use quorate_proto::scrub::{ScrubRequest, ScrubResponse, ScrubStatus};
+use quorate_proto::etcdserverpb::{ScrubStatus, StatusRequest, StatusResponse};
 
 use super::Invocation;
 use super::endpoint::{client_for_endpoint, endpoints};
@@ -92,8 +92,9 @@ async fn ask(
     client: &Client,
     begins: bool,
 ) -> Result<Option<ScrubStatus>, CallError> {
-    let request = ScrubRequest {
-        begins: Some(begins),
+    let request = StatusRequest {
+        scrub: Some(begins),
+        wants_warnings: false,
     };
     let call = client.call(
         "Maintenance/Status",
@@ -101,5 +102,5 @@ async fn ask(
         ctx.deadline(),
         RetryPolicy::Repeatable,
     );
-    call.await.map(|response: ScrubResponse| response.status)
+    call.await.map(|response: StatusResponse| response.scrub)
 }

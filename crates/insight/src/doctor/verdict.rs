@@ -1,6 +1,6 @@
 //! The checks of problems that affect clients, and the one sentence that summarizes a report.
 
-use quorate_proto::alarms::Alarm;
+use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::etcdserverpb::StatusResponse;
 use serde::Serialize;
 
@@ -127,19 +127,20 @@ impl Report {
 
     /// Adds a critical finding for each alarm that a member reports.
     fn check_alarms(&mut self, members: &[Examined]) {
-        for &alarm in Alarm::ALL {
+        for alarm in AlarmType::ALL {
             if !statuses(members).any(|status| StatusError::Alarm(alarm).is_in(status)) {
                 continue;
             }
             match alarm {
-                Alarm::Corrupt => self.report_divergence(members),
-                Alarm::NoSpace => self.report_full_database(members),
+                AlarmType::Corrupt => self.report_divergence(members),
+                AlarmType::Nospace => self.report_full_database(members),
+                AlarmType::None => {}
             }
         }
     }
 
     fn report_divergence(&mut self, members: &[Examined]) {
-        let alarm = StatusError::Alarm(Alarm::Corrupt);
+        let alarm = StatusError::Alarm(AlarmType::Corrupt);
         let errors = || statuses(members).flat_map(|status| &status.errors);
         let flagged = members
             .iter()

@@ -1561,7 +1561,14 @@ impl ::prost::Name for DowngradeVersionTestRequest {
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct StatusRequest {}
+pub struct StatusRequest {
+    /// Quorate only. If present, the response has only the state of the scrubber. True also begins a round.
+    #[prost(bool, optional, tag = "1000")]
+    pub scrub: ::core::option::Option<bool>,
+    /// Quorate only. Asks for the warnings, the release and the v2 prefix.
+    #[prost(bool, tag = "1001")]
+    pub wants_warnings: bool,
+}
 impl ::prost::Name for StatusRequest {
     const NAME: &'static str = "StatusRequest";
     const PACKAGE: &'static str = "etcdserverpb";
@@ -1610,6 +1617,18 @@ pub struct StatusResponse {
     /// Always present.
     #[prost(message, optional, tag = "13")]
     pub downgrade_info: ::core::option::Option<DowngradeInfo>,
+    /// Quorate only, like the following fields, and only on request.
+    #[prost(message, optional, tag = "1000")]
+    pub scrub: ::core::option::Option<ScrubStatus>,
+    /// Conditions that need attention. Controllers would take an entry of `errors` for an unhealthy member.
+    #[prost(string, repeated, tag = "1001")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Release of Quorate.
+    #[prost(string, tag = "1002")]
+    pub release: ::prost::alloc::string::String,
+    /// Prefix of the keys that v2 authentication protects. Release 0.1.6 leaves it empty.
+    #[prost(string, tag = "1003")]
+    pub v2_prefix: ::prost::alloc::string::String,
 }
 impl ::prost::Name for StatusResponse {
     const NAME: &'static str = "StatusResponse";
@@ -1619,6 +1638,38 @@ impl ::prost::Name for StatusResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/etcdserverpb.StatusResponse".into()
+    }
+}
+/// Quorate only: the state of a member's scrubber.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScrubStatus {
+    /// True from the request for a round until its end.
+    #[prost(bool, tag = "1")]
+    pub is_busy: bool,
+    /// Bytes that the current or last round has read.
+    #[prost(uint64, tag = "2")]
+    pub read_bytes: u64,
+    /// Estimate of the bytes that it reads in all.
+    #[prost(uint64, tag = "3")]
+    pub total_bytes: u64,
+    /// End of the last complete round, in milliseconds since 1970; 0 if there was none.
+    #[prost(uint64, tag = "4")]
+    pub ended_ms: u64,
+    /// Damage that it has found.
+    #[prost(string, repeated, tag = "5")]
+    pub findings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Errors that have kept it from checking a file. They are no sign of damage.
+    #[prost(string, repeated, tag = "6")]
+    pub errors: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for ScrubStatus {
+    const NAME: &'static str = "ScrubStatus";
+    const PACKAGE: &'static str = "etcdserverpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "etcdserverpb.ScrubStatus".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/etcdserverpb.ScrubStatus".into()
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -5,7 +5,6 @@ use quorate_frontend::metrics::HealthCheck;
 use quorate_frontend::redirect::redirect;
 use quorate_frontend::{Code, HealthReport, HttpRequest, HttpResponse, Message, Report, Status};
 use quorate_insight::status_error::BEHIND;
-use quorate_proto::alarms::Alarm;
 use quorate_proto::etcdserverpb as pb;
 
 use super::context::Context;
@@ -222,7 +221,10 @@ async fn unhealthy_reason(context: &Context, request: &HttpRequest) -> Option<St
             continue;
         }
         report_health(context, HealthReport::Alarm(text));
-        let shown = Alarm::of(alarm.alarm).map_or("UNKNOWN", Alarm::name);
+        let shown = pb::AlarmType::ALL
+            .into_iter()
+            .find(|kind| *kind == alarm.alarm())
+            .map_or("UNKNOWN", |kind| kind.as_str_name());
         return Some(format!("ALARM {shown}"));
     }
     let is_serializable = query_values(request, "serializable")
@@ -321,9 +323,9 @@ async fn run_check(context: &Context, check: HealthCheck) -> Result<(), String> 
         }
         HealthCheck::LinearizableRead => check_read(context, false).await,
         HealthCheck::DataCorruption => {
-            let shows_corruption = |alarm: &pb::AlarmMember| match Alarm::of(alarm.alarm) {
-                Some(Alarm::Corrupt) => true,
-                Some(Alarm::NoSpace) | None => false,
+            let shows_corruption = |alarm: &pb::AlarmMember| match alarm.alarm() {
+                pb::AlarmType::Corrupt => true,
+                pb::AlarmType::Nospace | pb::AlarmType::None => false,
             };
             if context.handles.view.alarms().iter().any(shows_corruption) {
                 Err("alarm activated: CORRUPT".to_owned())

@@ -9,8 +9,6 @@ use quorate_core::{
 };
 use quorate_frontend::{Call, Code, Message, Status, UnaryResponse};
 use quorate_insight::status_error::{BEHIND, DISK_WARNING, LOST_FILES, NEARLY_FULL_WARNING};
-use quorate_proto::scrub::{ScrubRequest, ScrubResponse};
-use quorate_proto::warnings::{WarnedStatus, WarningsRequest};
 use quorate_proto::{MemberId, etcdserverpb as pb};
 
 use super::context::{Context, decode};
@@ -55,23 +53,23 @@ pub(super) fn alarm(
 /// Handles `Status`. Extra fields in the request select Quorate's extensions: the status with warnings, or the scrubber's
 /// status, optionally after starting a round.
 pub(super) fn status(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryResponse {
-    let WarningsRequest { wants_warnings } =
-        prost::Message::decode(body.clone()).unwrap_or_default();
-    let scrub_request: ScrubRequest = prost::Message::decode(body).unwrap_or_default();
+    let request: pb::StatusRequest = prost::Message::decode(body).unwrap_or_default();
     let context = context.clone();
     let call = call.clone();
     UnaryResponse::later(async move {
         let identity = context.identity(&call).await?;
-        if let Some(starts_round) = scrub_request.begins {
+        if let Some(starts_round) = request.scrub {
             context.authorize(&identity, &Operation::Maintenance)?;
             let mut scrub_status = context.handles.view.scrub();
             // Setting this flag requests a round.
             scrub_status.is_busy |= starts_round;
-            let status = Some(scrub_status.clone());
-            return Ok(Message::encode(&ScrubResponse { status }));
+            return Ok(Message::encode(&pb::StatusResponse {
+                scrub: Some(scrub_status.clone()),
+                ..Default::default()
+            }));
         }
         context.authorize(&identity, &Operation::Status)?;
-        if wants_warnings {
+        if request.wants_warnings {
             Ok(context.encode(&warned_status_of(&context)))
         } else {
             Ok(context.encode(&status_of(&context)))
@@ -80,7 +78,7 @@ pub(super) fn status(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryRe
 }
 
 /// Returns the member's status, with a warning for each condition that needs an operator's attention.
-pub(super) fn warned_status_of(context: &Context) -> WarnedStatus {
+pub(super) fn warned_status_of(context: &Context) -> pb::StatusResponse {
     let view = &context.handles.view;
     let is_full = view
         .alarms()
@@ -109,11 +107,11 @@ pub(super) fn warned_status_of(context: &Context) -> WarnedStatus {
     if let Some(cause) = view.suspension() {
         warnings.push(format!("{LOST_FILES}: {cause}"));
     }
-    WarnedStatus {
-        status,
+    pb::StatusResponse {
         warnings,
         release: env!("CARGO_PKG_VERSION").to_owned(),
         v2_prefix: context.withheld.v2_prefix(),
+        ..status
     }
 }
 
@@ -151,6 +149,7 @@ pub(super) fn status_of(context: &Context) -> pb::StatusResponse {
                 target_version: target.to_string(),
             },
         }),
+        ..Default::default()
     }
 }
 

@@ -131,7 +131,7 @@ fn auth_management_requires_root_but_users_may_read_themselves() {
                 .unwrap_err(),
             denied
         );
-        let status = pb::StatusRequest {};
+        let status = pb::StatusRequest::default();
         assert!(
             alice
                 .call::<pb::StatusResponse>("/etcdserverpb.Maintenance/Status", &status)

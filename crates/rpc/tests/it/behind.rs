@@ -1,6 +1,5 @@
 //! A member that does not keep up with its leader.
 use quorate_proto::etcdserverpb as pb;
-use quorate_proto::warnings::{WITH_WARNINGS, WarnedStatus};
 
 use crate::echo_server::run;
 use crate::http1::scrape;
@@ -28,11 +27,13 @@ fn lagging_member_reports_its_lag_and_keeps_serving() {
             1
         );
         let status = client
-            .call("/etcdserverpb.Maintenance/Status", &WITH_WARNINGS)
+            .call(
+                "/etcdserverpb.Maintenance/Status",
+                &pb::StatusRequest::WITH_WARNINGS,
+            )
             .await;
-        let WarnedStatus {
-            status, warnings, ..
-        } = status.unwrap();
+        let status: pb::StatusResponse = status.unwrap();
+        let warnings = &status.warnings;
         assert!(warnings[0].contains("does not keep up"), "{warnings:?}");
         assert!(status.errors.is_empty(), "{status:?}");
         let metrics = scrape(member.addr).await;

@@ -44,7 +44,10 @@ fn status_member_list_and_hashes_are_returned() {
         let client = member.client().await;
         client.put("a", "1").await.unwrap();
         let status: pb::StatusResponse = client
-            .call("/etcdserverpb.Maintenance/Status", &pb::StatusRequest {})
+            .call(
+                "/etcdserverpb.Maintenance/Status",
+                &pb::StatusRequest::default(),
+            )
             .await
             .unwrap();
         assert_eq!(
@@ -184,7 +187,10 @@ fn defragmentation_frees_space_of_deleted_data() {
         fill_and_delete(&client).await;
         let status = async || -> pb::StatusResponse {
             client
-                .call("/etcdserverpb.Maintenance/Status", &pb::StatusRequest {})
+                .call(
+                    "/etcdserverpb.Maintenance/Status",
+                    &pb::StatusRequest::default(),
+                )
                 .await
                 .unwrap()
         };

@@ -102,7 +102,7 @@ fn send<Q: Message + 'static, A: Message + Default + 'static>(
         // This call connects and logs in for all others.
         let status = client.call_within::<_, pb::StatusResponse>(
             "Maintenance/Status",
-            pb::StatusRequest {},
+            pb::StatusRequest::default(),
             limit,
         );
         drop(status.await);

@@ -7,7 +7,6 @@ use quorate_client::{Settings, http_get_response};
 use quorate_insight::Metrics;
 use quorate_insight::doctor::Examined;
 use quorate_insight::status_error::LOST_FILES;
-use quorate_proto::alarms::Alarm;
 use quorate_proto::etcdserverpb as pb;
 
 use super::responses::NoResponse;
@@ -55,7 +54,10 @@ pub(super) async fn health_check(
         reason = "indexes are far below 2^53"
     )]
     let number = |name| metrics.value(name).unwrap_or(0.0) as i64;
-    let alarms = Alarm::ALL.iter().rev().map(|alarm| alarm.name());
+    let alarms = pb::AlarmType::ALL
+        .iter()
+        .rev()
+        .map(|alarm| alarm.as_str_name());
     let alarms = alarms.filter(|alarm| health_page.contains(alarm));
     let loss = is_set("quorate_server_files_lost").then_some(LOST_FILES);
     let leader = if !is_set("etcd_server_has_leader") {

@@ -12,7 +12,6 @@ use quorate_insight::doctor::{Examined, Report};
 use quorate_insight::operator::{EventsRequest, EventsResponse};
 use quorate_insight::service::{MemberActivity, OPERATOR_PATH, PATH};
 use quorate_proto::etcdserverpb as pb;
-use quorate_proto::warnings::{WITH_WARNINGS, WarnedStatus};
 use tokio::time::Instant;
 
 use super::health_check::{RESPONSE_BYTES_MAX, health_check, ids};
@@ -315,9 +314,13 @@ impl Survey {
 
     pub(super) async fn status(&self, endpoint: &str) -> Result<pb::StatusResponse, CallError> {
         let client = client_for_endpoint(&self.settings, endpoint).await?;
-        self.call(&client, "Maintenance/Status", WITH_WARNINGS)
-            .await
-            .map(WarnedStatus::merged)
+        self.call(
+            &client,
+            "Maintenance/Status",
+            pb::StatusRequest::WITH_WARNINGS,
+        )
+        .await
+        .map(pb::StatusResponse::merged)
     }
 
     async fn call<Q, A>(&self, client: &Client, method: &str, request: Q) -> Result<A, CallError>

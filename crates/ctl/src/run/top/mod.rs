@@ -11,7 +11,7 @@ use std::time::Duration;
 use quorate_client::{CallError, Client, RetryPolicy, Settings};
 use quorate_insight::query;
 use quorate_proto::etcdserverpb::{Member, MemberListRequest, MemberListResponse};
-use quorate_proto::warnings::{WITH_WARNINGS, WarnedStatus};
+use quorate_proto::etcdserverpb::{StatusRequest, StatusResponse};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
@@ -297,12 +297,12 @@ async fn sample(
     let status = client
         .call(
             "Maintenance/Status",
-            &WITH_WARNINGS,
+            &StatusRequest::WITH_WARNINGS,
             deadline,
             RetryPolicy::Repeatable,
         )
         .await
-        .map(WarnedStatus::merged)?;
+        .map(StatusResponse::merged)?;
     let metrics = fetch_metrics(settings, endpoint, timeout).await;
     Ok(Sample {
         at: Instant::now(),

@@ -16,7 +16,7 @@ use quorate_etcd_data::{Directories, read_v2_store};
 use quorate_proto::etcdserverpb::{
     AuthStatusRequest, AuthStatusResponse, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
 };
-use quorate_proto::warnings::{WITH_WARNINGS, WarnedStatus};
+use quorate_proto::etcdserverpb::{StatusRequest, StatusResponse};
 use quorate_v2::{Dump, Import, Layout};
 
 use super::Invocation;
@@ -129,8 +129,13 @@ async fn is_v3_auth_disabled(ctx: &Connected) -> bool {
 /// Fails unless v2 authentication keeps v3 clients of the member from the keys with `--prefix`.
 async fn check_protection(ctx: &Connected) -> Outcome {
     let (deadline, policy) = (ctx.deadline(), RetryPolicy::Repeatable);
-    let call = ctx.call("Maintenance/Status", WITH_WARNINGS, deadline, policy);
-    let WarnedStatus { v2_prefix, .. } = call.await?;
+    let call = ctx.call(
+        "Maintenance/Status",
+        StatusRequest::WITH_WARNINGS,
+        deadline,
+        policy,
+    );
+    let StatusResponse { v2_prefix, .. } = call.await?;
     let remedy = match v2_prefix.as_str() {
         own if own == ctx.flags.string("prefix") => return Ok(()),
         "" => "upgrade the member to Quorate 0.1.7, or enable v3 authentication".to_owned(),

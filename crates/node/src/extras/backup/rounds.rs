@@ -7,7 +7,7 @@ use quorate_archive::{Duty, Election, LogSpan, Report};
 use quorate_backend::crc32c_append;
 use quorate_insight::status_error::BACKUP_CAUSE;
 use quorate_proto::MemberId;
-use quorate_proto::alarms::Alarm;
+use quorate_proto::etcdserverpb::AlarmType;
 use tokio::task::JoinSet;
 
 use super::{Phase, Shared};
@@ -93,9 +93,9 @@ fn accused_by_alarm(shared: &Shared) -> Option<MemberId> {
     let alarms = shared.view.alarms();
     let mut named = alarms.iter().filter(|alarm| alarm.member_id != 0);
     named
-        .find(|alarm| match Alarm::of(alarm.alarm) {
-            Some(Alarm::Corrupt) => true,
-            Some(Alarm::NoSpace) | None => false,
+        .find(|alarm| match alarm.alarm() {
+            AlarmType::Corrupt => true,
+            AlarmType::Nospace | AlarmType::None => false,
         })
         .map(|alarm| MemberId(alarm.member_id))
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use quorate_core::{ApplyResult, Handles, Proposal, Request, Submission, SubmitResult, Token};
 use quorate_disk::PinnedDisk;
-use quorate_proto::alarms::Alarm;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::{LeaseId, etcdserverpb as pb};
 use quorate_shadow::{Accounts, stored_leases};
@@ -67,9 +66,9 @@ impl OwnMember {
         let alarms = self.handles.view.alarms();
         let disarm = alarms
             .iter()
-            .filter(|alarm| match Alarm::of(alarm.alarm) {
-                Some(Alarm::NoSpace) => true,
-                Some(Alarm::Corrupt) | None => false,
+            .filter(|alarm| match alarm.alarm() {
+                pb::AlarmType::Nospace => true,
+                pb::AlarmType::Corrupt | pb::AlarmType::None => false,
             })
             .map(|alarm| {
                 let action = AlarmAction::Deactivate.into();

@@ -288,7 +288,7 @@ impl Source {
     }
 
     pub(super) async fn status(&self) -> Result<pb::StatusResponse, String> {
-        self.unary("Maintenance/Status", pb::StatusRequest {}, TIMEOUT)
+        self.unary("Maintenance/Status", pb::StatusRequest::default(), TIMEOUT)
             .await
     }
 

@@ -21,7 +21,6 @@ use quorate_insight::status_error::StatusError;
 use quorate_insight::text::unescape;
 use quorate_insight::{Insight, select_metrics};
 use quorate_mvcc::{Error, KeyRange, Reader};
-use quorate_proto::alarms::Alarm;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::{MemberId, etcdserverpb as pb};
 use serde::de::DeserializeOwned;
@@ -167,7 +166,7 @@ async fn space(
         file_bytes: i64::try_from(file.total_bytes).unwrap_or(0),
         free_bytes: i64::try_from(file.total_bytes.saturating_sub(file.in_use_bytes)).unwrap_or(0),
         quota_bytes: status.db_size_quota,
-        is_full: StatusError::Alarm(Alarm::NoSpace).is_in(&status),
+        is_full: StatusError::Alarm(pb::AlarmType::Nospace).is_in(&status),
         is_stale,
         limits,
     })

@@ -35,7 +35,7 @@ use quorate_frontend::http_route::{RouteFuture, RouteHandler, RouteRequest};
 use quorate_frontend::request_budget::RequestPermit;
 use quorate_frontend::{Call, HttpRoute, Status};
 use quorate_mvcc::{Reader, TxnResult};
-use quorate_proto::alarms::Alarm;
+use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::etcdserverpb::TxnRequest;
 use quorate_v2::{Error, ErrorCode, Plan, Tree, clean_path, unescape_path};
 use tokio::sync::OwnedSemaphorePermit;
@@ -232,9 +232,9 @@ impl Api {
     /// alarm, so that a full store still accepts it. Watchers then see the removal with the plain action `delete`.
     fn fit_to_quota(&self, plan: &Plan, txn: &mut TxnRequest) {
         let alarms = self.context.handles.view.alarms();
-        let has_alarm = alarms.iter().any(|alarm| match Alarm::of(alarm.alarm) {
-            Some(Alarm::NoSpace) => true,
-            Some(Alarm::Corrupt) | None => false,
+        let has_alarm = alarms.iter().any(|alarm| match alarm.alarm() {
+            AlarmType::Nospace => true,
+            AlarmType::Corrupt | AlarmType::None => false,
         });
         if has_alarm || exceeds_quota(&self.context, txn_cost(txn)) {
             plan.omit_puts_of_removal(txn);

@@ -281,10 +281,12 @@ impl Client {
 /// # Errors
 /// If a file cannot be used.
 pub fn client_tls(files: &TlsFiles, protocol: &str) -> Outcome<ClientTls> {
-    let mut options = TlsOptions::default();
-    options.cert_file = Some(files.own.cert.clone());
-    options.key_file = Some(files.own.key.clone());
-    options.trusted_ca_file = Some(files.authority.clone());
+    let options = TlsOptions {
+        cert_file: Some(files.own.cert.clone()),
+        key_file: Some(files.own.key.clone()),
+        trusted_ca_file: Some(files.authority.clone()),
+        ..TlsOptions::default()
+    };
     ClientTls::new(&options, &[protocol.as_bytes()]).map_err(|e| Failure::new(e.to_string()))
 }
 

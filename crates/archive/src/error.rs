@@ -7,7 +7,6 @@ use crate::{Name, SourceError, StoreError, Timeline, TimelineId};
 
 /// Reason why the archive cannot be written or read.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The store cannot be reached, or refuses.
     #[error("{0}")]
@@ -82,7 +81,6 @@ pub enum Error {
 
 /// Reason why an object cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Fault {
     /// It was listed, and is gone.
     #[error("is missing")]

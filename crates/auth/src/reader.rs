@@ -309,23 +309,14 @@ impl AuthReader {
     ///
     /// # Errors
     /// Those of [`AuthStore::authorize`](crate::AuthStore::authorize).
-    pub fn authorize<K: IntoIterator<Item: AsRef<[u8]>>>(
+    pub fn authorize(
         &self,
         identity: &Identity,
         stage: Stage,
         operation: &Operation<'_>,
-        keys_of_lease: impl Fn(LeaseId) -> K,
+        keys_of_lease: impl Fn(LeaseId) -> Vec<Bytes>,
     ) -> Result<(), Error> {
-        if !self.is_enabled() {
-            return Ok(());
-        }
-        authorize::authorize(
-            &self.shared.snapshot(),
-            identity,
-            stage,
-            operation,
-            keys_of_lease,
-        )
+        self.authorize_borrowed(identity, stage, operation, keys_of_lease)
     }
 
     /// Checks that the caller has the listed accesses.
@@ -344,15 +335,36 @@ impl AuthReader {
         authorize::authorize_accesses(&self.shared.snapshot(), identity, accesses, keys_of_lease)
     }
 
+    /// Checks an operation like [`authorize`](Self::authorize), with keys that are borrowed and in any order.
+    ///
+    /// # Errors
+    /// Those of [`authorize`](Self::authorize).
+    pub fn authorize_borrowed<K: IntoIterator<Item: AsRef<[u8]>>>(
+        &self,
+        identity: &Identity,
+        stage: Stage,
+        operation: &Operation<'_>,
+        keys_of_lease: impl Fn(LeaseId) -> K,
+    ) -> Result<(), Error> {
+        if !self.is_enabled() {
+            return Ok(());
+        }
+        authorize::authorize(
+            &self.shared.snapshot(),
+            identity,
+            stage,
+            operation,
+            keys_of_lease,
+        )
+    }
+
     /// Returns true if a caller that was identified earlier may read a range now. Its token need not be valid any more.
-    #[doc(hidden)]
     pub fn may_still_read(&self, identity: &Identity, range: KeyRange<'_>) -> bool {
         authorize::may_still_read(&self.shared.snapshot(), identity, range)
     }
 
     /// Returns true if authentication is off, or if a user may write some key. If `is_write` is false, a permission to
     /// read some key is enough too.
-    #[doc(hidden)]
     pub fn has_any_permission(&self, name: &str, is_write: bool) -> bool {
         !self.is_enabled() || self.shared.snapshot().has_any_permission(name, is_write)
     }

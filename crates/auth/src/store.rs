@@ -132,12 +132,12 @@ impl AuthStore {
     /// # Errors
     /// The first error in the order of etcd's checks: [`Error::UserEmpty`], [`Error::AuthOldRevision`],
     /// [`Error::UserNotFound`], [`Error::PermissionDenied`].
-    pub fn authorize<K: IntoIterator<Item: AsRef<[u8]>>>(
+    pub fn authorize(
         &self,
         identity: &Identity,
         stage: Stage,
         operation: &Operation<'_>,
-        keys_of_lease: impl Fn(LeaseId) -> K,
+        keys_of_lease: impl Fn(LeaseId) -> Vec<Bytes>,
     ) -> Result<(), Error> {
         self.check_usable()?;
         authorize::authorize(&self.state, identity, stage, operation, keys_of_lease)
@@ -155,6 +155,21 @@ impl AuthStore {
     ) -> Result<(), Error> {
         self.check_usable()?;
         authorize::authorize_accesses(&self.state, identity, accesses, keys_of_lease)
+    }
+
+    /// Checks an operation like [`authorize`](Self::authorize), with keys that are borrowed and in any order.
+    ///
+    /// # Errors
+    /// Those of [`authorize`](Self::authorize).
+    pub fn authorize_borrowed<K: IntoIterator<Item: AsRef<[u8]>>>(
+        &self,
+        identity: &Identity,
+        stage: Stage,
+        operation: &Operation<'_>,
+        keys_of_lease: impl Fn(LeaseId) -> K,
+    ) -> Result<(), Error> {
+        self.check_usable()?;
+        authorize::authorize(&self.state, identity, stage, operation, keys_of_lease)
     }
 
     /// Turns authentication on. Does nothing if it is on already. The auth revision does not change.

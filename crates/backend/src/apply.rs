@@ -50,7 +50,6 @@ impl ApplyTxn {
     }
 
     /// Returns true if the transaction was begun by this backend, or by one of its clones.
-    #[doc(hidden)]
     #[must_use]
     pub fn belongs_to(&self, backend: &Backend) -> bool {
         backend.has_state(&self.shared)
@@ -72,7 +71,6 @@ impl ApplyTxn {
     ///
     /// # Panics
     /// That entry is later, or is before the batch.
-    #[doc(hidden)]
     pub fn end_at(&mut self, index: u64, term: u64) {
         assert!(
             (self.shared.applied().index..=self.index).contains(&index),
@@ -138,7 +136,6 @@ impl ApplyTxn {
     }
 
     /// Returns the record of a revision if this transaction, a memtable or the caches have it. Never waits for the disk.
-    #[doc(hidden)]
     #[must_use]
     pub fn value_in_memory(&self, rev: Revision) -> Option<Bytes> {
         match self.rows.binary_search_by_key(&rev, |row| row.rev) {

@@ -161,7 +161,6 @@ impl Backend {
 
     /// Returns true if the transaction of a change is durable in the file. Its log index cannot show that, because several
     /// transactions may have the same one.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_flushed(&self, change: &LastChange) -> bool {
         let view = self.shared.view.read();
@@ -169,7 +168,6 @@ impl Backend {
     }
 
     /// Returns the newest commit, unless all are flushed.
-    #[doc(hidden)]
     #[must_use]
     pub fn unflushed_change(&self) -> LastChange {
         let view = self.shared.view.read();

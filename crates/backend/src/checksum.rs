@@ -3,7 +3,6 @@
 use crc_fast::{CrcAlgorithm, Digest};
 
 /// Continues a CRC-32C with further bytes. That of no bytes is 0.
-#[doc(hidden)]
 #[must_use]
 #[expect(clippy::cast_possible_truncation, reason = "the algorithm has 32 bits")]
 pub fn crc32c_append(crc: u32, bytes: &[u8]) -> u32 {

@@ -54,7 +54,6 @@ pub(crate) struct Extent {
 }
 
 /// A large value that cannot be read. All other rows stay usable.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DamagedValue {
     /// Revision that wrote the value.

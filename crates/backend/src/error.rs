@@ -78,7 +78,6 @@ pub enum Error {
     #[error("an earlier write to the database failed")]
     Poisoned,
     /// A memory-only handle needs the file. Repeat the read with another handle, on a thread that may block.
-    #[doc(hidden)]
     #[error("the data is not in memory")]
     WouldBlock,
 }

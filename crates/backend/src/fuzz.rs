@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 mod splice;
 
-#[doc(hidden)]
 pub use splice::spliced_file;
 
 const PATH: &str = "/db";

@@ -30,7 +30,6 @@ impl Fate {
 
 /// The last transaction for which a store has changed its state in memory. By default there is none.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct LastChange(Option<Arc<Fate>>);
 
 impl LastChange {

@@ -187,31 +187,23 @@ pub use quorate_disk;
 pub use apply::ApplyTxn;
 pub use backend::{
     Backend, COPY_SUFFIX, DefragmentJob, DefragmentOptions, DefragmentResult, DefragmentStep,
+    RelocationJob, forbid_file_reads, permit_file_read,
 };
-#[doc(hidden)]
-pub use backend::{RelocationJob, forbid_file_reads, permit_file_read};
-#[doc(hidden)]
 pub use damage::DamagedValue;
 pub use error::Error;
 pub use flush::FlushJob;
-#[doc(hidden)]
 pub use last_change::LastChange;
 pub use maintenance::MaintenanceTxn;
 pub use options::{Identity, Options, PAGE_CACHE_BYTES_DEFAULT, VALUE_CACHE_BYTES_DEFAULT};
-#[doc(hidden)]
 pub use paged_file::ScrubStep;
-#[doc(hidden)]
 pub use passes::{Pass, PassProgress, Passes};
 pub use read::ReadTxn;
 pub use revision::{Revision, RevisionKey, RevisionRow};
-#[doc(hidden)]
 pub use scan::{Finding, Scanned, Scanner};
 pub use size_accounting::Sizes;
 pub use state::Applied;
 pub use superblock::FORMAT_VERSION;
 pub use table::{CONSISTENT_INDEX_KEY, TERM_KEY, Table, TableRow};
-#[doc(hidden)]
 pub use thresholds::Thresholds;
 
-#[doc(hidden)]
 pub use checksum::crc32c_append;

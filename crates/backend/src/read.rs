@@ -71,7 +71,6 @@ impl ReadTxn {
     }
 
     /// Makes this transaction a pass with a name. Its progress is the part of the revision rows that have been visited.
-    #[doc(hidden)]
     #[must_use]
     pub fn into_pass(mut self, name: &'static str) -> ReadTxn {
         self.pass = Some(self.passes.begin(name, self.rows_bytes));
@@ -79,7 +78,6 @@ impl ReadTxn {
     }
 
     /// Returns the pass that [`into_pass`](Self::into_pass) has begun.
-    #[doc(hidden)]
     #[must_use]
     pub fn pass(&self) -> Option<&Pass> {
         self.pass.as_ref()
@@ -136,7 +134,6 @@ impl ReadTxn {
     }
 
     /// Returns the number of small rows that a scan should read at once.
-    #[doc(hidden)]
     pub fn scan_step_rows(&self) -> usize {
         self.snapshot.file().pages().thresholds().scan_step_rows
     }

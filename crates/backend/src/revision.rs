@@ -51,7 +51,6 @@ const TOMBSTONE_MARK: u8 = b't';
 
 impl Revision {
     /// Size of a table key without a tombstone mark.
-    #[doc(hidden)]
     pub const KEY_BYTES: usize = 17;
     /// The smallest revision that can be stored.
     pub const MIN: Revision = Revision { main: 0, sub: 0 };

@@ -26,7 +26,6 @@ use tree_reader::{TreeReader, Walk};
 use values::ValueReader;
 
 /// Reader of all rows of a file that may be damaged. It returns only what a checksum proves, and never changes the file.
-#[doc(hidden)]
 pub struct Scanner {
     trees: TreeReader,
     /// Roots of the tables that are not empty, by name.
@@ -37,7 +36,6 @@ pub struct Scanner {
 }
 
 /// A row of [`Table::Key`], or a gap among them.
-#[doc(hidden)]
 #[derive(Debug)]
 pub enum Scanned {
     /// A row, without its value.

@@ -12,12 +12,7 @@ mod write_latency;
 // Public signatures use types of this crate.
 pub use quorate_core;
 
-pub use priority::lower_thread_priority;
-#[doc(hidden)]
-pub use priority::{lengthen_time_slice, with_long_time_slice};
-#[doc(hidden)]
-pub use scheduling::thread_cpu_time;
-#[doc(hidden)]
-pub use scheduling::{SAMPLE_INTERVAL, Scheduling};
+pub use priority::{lengthen_time_slice, lower_thread_priority, with_long_time_slice};
+pub use scheduling::{SAMPLE_INTERVAL, Scheduling, thread_cpu_time};
 pub use throttle::Throttle;
 pub use write_latency::record_write_latency;

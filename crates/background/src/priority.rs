@@ -28,13 +28,11 @@ pub fn lower_thread_priority() {
 
 /// Lets other threads preempt the calling one at once, and keeps its share of the processors. Work that a client waits for
 /// must not starve on a busy machine.
-#[doc(hidden)]
 pub fn lengthen_time_slice() {
     system::set_thread_priority(getpriority_process(None).unwrap_or(0), TIME_SLICE_NANOS);
 }
 
 /// Runs `work` with the time slice of [`lengthen_time_slice`], and then restores the usual one.
-#[doc(hidden)]
 pub fn with_long_time_slice<T>(work: impl FnOnce() -> T) -> T {
     lengthen_time_slice();
     let result = work();

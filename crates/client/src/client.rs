@@ -205,7 +205,6 @@ impl Client {
     ///
     /// # Cancel safety
     /// It can be dropped at any time.
-    #[doc(hidden)]
     pub async fn endpoint(&self, deadline: Deadline) -> Result<&str, CallError> {
         let (at, _) = self.connect(deadline).await?;
         Ok(&self.settings.endpoints[at])
@@ -219,7 +218,6 @@ impl Client {
     ///
     /// # Cancel safety
     /// Same as the call.
-    #[doc(hidden)]
     pub async fn unless_stalled<T>(
         &self,
         period: Duration,
@@ -375,7 +373,6 @@ impl Client {
 
     /// Returns true if `reason` rejects the token as missing or outdated, and there is a password to log in again. `reason` is
     /// the message of a status, or the reason for which a watch was canceled.
-    #[doc(hidden)]
     pub fn is_stale_token(&self, reason: &str) -> bool {
         let Some(Credentials::Password { name, password }) = &self.settings.credentials else {
             return false;

@@ -45,5 +45,4 @@ pub use deadline::{Deadline, with_deadline};
 pub use http_get::{HttpResponse, http_get, http_get_response};
 pub use raw_channel::{RawChannel, RawError, RawResponses};
 pub use settings::{Credentials, Security, Settings, Tls, Warning};
-#[doc(hidden)]
 pub use socket::accepts_connections;

@@ -38,7 +38,6 @@ pub struct RawChannel {
 
 /// Error of a call on a [`RawChannel`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum RawError {
     /// The call got no connection or no stream, so the server has not received it.
     NotSent(String),
@@ -77,7 +76,6 @@ impl RawChannel {
 
     /// Returns a channel whose calls pass the length of their first response to `gate`. If that returns a future, the response is
     /// read only after it, and flow control holds the server back meanwhile.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_gate<F: Future<Output = ()> + Send + 'static>(
         &self,
@@ -93,7 +91,6 @@ impl RawChannel {
     ///
     /// # Cancel safety
     /// Same as the call.
-    #[doc(hidden)]
     pub async fn unless_stalled<T>(
         &self,
         period: Duration,
@@ -145,7 +142,6 @@ impl RawChannel {
 
 impl RawError {
     /// Returns true if the server has certainly not executed the call, so that even a write may be sent again.
-    #[doc(hidden)]
     pub fn is_unexecuted(&self) -> bool {
         match self {
             Self::NotSent(_) => true,

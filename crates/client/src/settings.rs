@@ -11,7 +11,6 @@ use crate::endpoint::{Address, Endpoint};
 
 /// Settings of a client. The defaults are those of etcdctl, without an endpoint.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Settings {
     /// Endpoints, in the forms that the documentation of this crate lists.
     pub endpoints: Vec<String>,
@@ -46,7 +45,6 @@ impl Settings {
     ///
     /// # Cancel safety
     /// It can be dropped at any time.
-    #[doc(hidden)]
     pub async fn prefetch_addresses(&self) {
         let addresses =
             self.endpoints
@@ -80,7 +78,6 @@ impl Default for Settings {
 
 /// A log line about a failed attempt.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Warning<'a> {
     /// Message of the line.
     pub message: &'static str,
@@ -118,7 +115,6 @@ impl fmt::Debug for Credentials {
 ///
 /// Source: etcd v3.7.1 client/v3/config.go `SecureConfig`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Security {
     /// Certificate of this client.
     pub cert: Option<PathBuf>,

@@ -65,7 +65,6 @@ pub(crate) async fn open(
 /// # Cancel safety
 ///
 /// Cancel safe.
-#[doc(hidden)]
 pub async fn accepts_connections(settings: &Settings, endpoint: &str, limit: Duration) -> bool {
     let address = Endpoint::parse(endpoint).address;
     dial(&settings.dialer, &address, limit).await.is_ok()

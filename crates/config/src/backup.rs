@@ -8,7 +8,7 @@ use crate::error::Error;
 use crate::flag::{Flag, FlagSupport, Kind, flag};
 use crate::flag_set::FlagSet;
 use crate::go_values::parse_duration;
-use crate::member_config::{Config, duration};
+use crate::member_config::duration;
 use crate::parse_moment;
 
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -58,26 +58,44 @@ pub(crate) const FLAGS: &[Flag] = &[
 
 /// Options of the continuous backup. Empty texts and paths are not set.
 #[derive(Clone, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct BackupOptions {
+    /// Value of `--backup-url`.
     pub url: String,
+    /// Value of `--backup-endpoint`.
     pub endpoint: String,
+    /// Value of `--backup-region`.
     pub region: String,
+    /// Value of `--backup-virtual-hosted`.
     pub virtual_hosted: bool,
+    /// Value of `--backup-kms-key`.
     pub kms_key: String,
+    /// Value of `--backup-ca-file`.
     pub ca_file: PathBuf,
+    /// Value of `--backup-proxy`.
     pub proxy: String,
+    /// Value of `--backup-instance-credentials`.
     pub instance_credentials: bool,
+    /// Value of `--backup-key-file`.
     pub key_file: PathBuf,
+    /// Value of `--backup-interval`.
     pub interval: Duration,
+    /// Time for which history is kept; `None` keeps all.
     pub retention: Option<Duration>,
+    /// Value of `--backup-log-bytes`, unless that is 0.
     pub log_bytes: Option<u64>,
+    /// Value of `--backup-restore`.
     pub restores: bool,
+    /// Value of `--backup-guard`.
     pub guards: bool,
+    /// Value of `--backup-restore-timeline`.
     pub restore_timeline: String,
+    /// Revision to restore, if one is given.
     pub restore_revision: Option<i64>,
+    /// Time to restore in milliseconds since 1970, if one is given.
     pub restore_time_ms: Option<u64>,
+    /// Time between two rehearsals of a restore, if there are any.
     pub rehearsal_interval: Option<Duration>,
+    /// Value of `--backup-rehearsal-dir`.
     pub rehearsal_dir: PathBuf,
 }
 
@@ -171,6 +189,7 @@ pub(crate) fn parse_period(text: &str) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Config;
     use crate::tests::{config, exit, output_text, with_file};
 
     #[test]

@@ -29,7 +29,6 @@ pub(crate) const FLAGS: &[Flag] = &[
 
 /// Switches for what a member does by default and etcd does not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Extras {
     /// Value of `--compare-members`.
     pub compares_members: bool,

@@ -44,25 +44,37 @@ pub(crate) const FLAGS: &[Flag] = &[
 
 /// Options with which members look after themselves.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct HealingOptions {
     /// True if the program only prints how the member would start.
     pub checks: bool,
+    /// URLs of `--join`, at which this member adds itself.
     pub join: Vec<Url>,
+    /// True with `--rejoin`, `--survivor` or `--set-aside`.
     pub rejoins: bool,
+    /// Value of `--rejoin-interval`.
     pub rejoin_interval: Duration,
+    /// True if the member rejoins, and has `--follow-initial-cluster`.
     pub follows_initial_cluster: bool,
+    /// Value of `--follow-limit`, unless that is 0.
     pub follow_limit: Option<u64>,
+    /// Value of `--initial-snapshot`.
     pub initial_snapshot: Option<PathBuf>,
+    /// Value of `--survivor`.
     pub survivor: Option<String>,
+    /// Id of the lineage in `--set-aside`.
     pub set_aside: Option<u64>,
     /// The members of `--initial-cluster`, if `--update-peer-urls` is set.
     pub new_peer_urls: Option<PeerUrlsByName>,
+    /// True if the member promotes itself once it has caught up as a learner.
     pub promotes_itself: bool,
+    /// Value of `--read-replica`.
     pub is_read_replica: bool,
+    /// Value of `--leader-priority`.
     pub leader_priority: i64,
+    /// True if the member repairs a damaged database from its peers.
     pub repairs: bool,
     is_repair_given: bool,
+    /// Time between two rounds of the scrubber, if it runs by itself.
     pub scrub_interval: Option<Duration>,
 }
 
@@ -150,7 +162,6 @@ impl HealingOptions {
 
 impl Config {
     /// Turns repairs off, unless a flag asks for them. That is the default of a member inside another program.
-    #[doc(hidden)]
     pub fn repair_only_on_request(&mut self) {
         self.healing.repairs &= self.healing.is_repair_given;
     }

@@ -27,12 +27,10 @@ pub struct InitialClusterConfig {
 }
 
 /// Peer URLs of members, by their names.
-#[doc(hidden)]
 pub type PeerUrlsByName = BTreeMap<String, Vec<String>>;
 
 impl Config {
     /// Returns the members of `--initial-cluster` without checking them; none if it does not parse.
-    #[doc(hidden)]
     pub fn initial_peer_urls(&self) -> PeerUrlsByName {
         peer_urls_by_name(&self.initial_cluster)
     }
@@ -41,7 +39,6 @@ impl Config {
     ///
     /// # Errors
     /// Returns etcd's message.
-    #[doc(hidden)]
     pub fn check_listed_as_advertised(&self, until: Instant) -> Result<(), String> {
         let members = parse_members(&self.initial_cluster)?;
         let advertised = &self.initial_advertise_peer_urls;
@@ -77,7 +74,6 @@ impl Config {
 ///
 /// # Errors
 /// Returns etcd's message.
-#[doc(hidden)]
 pub fn check_members(
     members: &BTreeMap<String, Vec<Url>>,
     name: &str,
@@ -202,7 +198,6 @@ fn resolve(url: &Url, until: Instant) -> Result<String, String> {
 ///
 /// # Errors
 /// Returns etcd's message for the first invalid URL.
-#[doc(hidden)]
 pub fn parse_members(text: &str) -> Result<BTreeMap<String, Vec<Url>>, String> {
     let mut members: BTreeMap<String, Vec<Url>> = BTreeMap::new();
     for pair in text.split(',').filter(|pair| !pair.is_empty()) {

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 use quorate_log::Rotation;
 
-use crate::Config;
 use crate::error::Error;
 use crate::flag::{Flag, FlagSupport, Kind, flag};
 use crate::flag_set::FlagSet;
@@ -29,22 +28,27 @@ pub(crate) const FLAGS: &[Flag] = &[
 
 /// Calls that get a line in the audit log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum AuditLevel {
+    /// Administrative calls.
     Admin,
+    /// These, and the writes of keys and leases.
     Writes,
+    /// Reads too.
     All,
 }
 
 /// Options of the audit log and of the console.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct InsightOptions {
+    /// Path, level and rotation of the audit log, if there is one.
     pub audit: Option<(PathBuf, AuditLevel, Rotation)>,
     /// `None` if the flag is not given.
     pub has_console: Option<bool>,
+    /// Value of `--console-edits`.
     pub allows_edits: bool,
+    /// Value of `--console-cert-auth`.
     pub has_cert_auth: bool,
+    /// The flags that were given, for a bug report.
     pub flags: GivenFlags,
 }
 
@@ -52,7 +56,6 @@ pub struct InsightOptions {
 ///
 /// Different flags can have the same meaning, so these take no part in the comparison and the debug output of a configuration.
 #[derive(Clone, Default)]
-#[doc(hidden)]
 pub struct GivenFlags(pub Vec<String>);
 
 impl PartialEq for GivenFlags {

@@ -61,52 +61,38 @@ pub use {quorate_log, quorate_tls};
 
 pub use auth_token::{AuthToken, JwtConfig};
 pub use auto_compaction::AutoCompaction;
-#[doc(hidden)]
 pub use backup::BackupOptions;
 pub use discovery_options::{Discovery, DiscoveryService};
 pub use error::Error;
-#[doc(hidden)]
 pub use extras::Extras;
 pub use feature_gates::{FeatureGates, Gate};
 pub use go_values::GoDuration;
-#[doc(hidden)]
 pub use healing::HealingOptions;
 pub use initial_cluster::{
-    InitialClusterConfig, LOOKUP_TIMEOUT, check_members, parse_members, same_addresses,
+    InitialClusterConfig, LOOKUP_TIMEOUT, PeerUrlsByName, check_members, parse_members,
+    same_addresses,
 };
-#[doc(hidden)]
 pub use insight::{AuditLevel, GivenFlags, InsightOptions};
 pub use load::{Exit, Loaded, load};
 pub use member_config::{COMPACTION_SLEEP_INTERVAL, Config, Keepalive, MetricsLevel};
-#[doc(hidden)]
 pub use memory_budgets::MemoryBudgets;
-#[doc(hidden)]
 pub use memory_gauge::{Memory, MemoryGauge};
 pub use migration::MigrationOptions;
-#[doc(hidden)]
 pub use moment::parse_moment;
 pub use observability::{Observability, TracingOptions};
 pub use peer_connections::PeerConnectionOptions;
-#[doc(hidden)]
 pub use platform::{Password, PlatformOptions};
 pub use redact::redact_args;
 pub use resource_limits::parse_byte_count;
-#[doc(hidden)]
 pub use resources::Resources;
-#[doc(hidden)]
 pub use shadow::ShadowOptions;
-#[doc(hidden)]
 pub use text_file::{decode_text, read_text_file};
 pub use tls_options::TlsConfig;
 pub use url::{Scheme, Url, url_texts};
-#[doc(hidden)]
 pub use yaml::check_yaml;
-#[doc(hidden)]
 pub use {limits::LimitOptions, limits::QuotaGuard, yaml::read_records};
 
 #[cfg(test)]
 mod reference_page;
 #[cfg(test)]
 mod tests;
-#[doc(hidden)]
-pub use initial_cluster::PeerUrlsByName;

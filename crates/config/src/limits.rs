@@ -18,19 +18,23 @@ pub(crate) const FLAGS: &[Flag] = &[
 
 /// Options of the limits by prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct LimitOptions {
+    /// Value of `--limits-file`.
     pub file: Option<PathBuf>,
+    /// Value of `--quota-guard`.
     pub guard: QuotaGuard,
+    /// Value of `--metrics-with-prefixes`.
     pub names_prefixes: bool,
 }
 
 /// Value of `--quota-guard`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum QuotaGuard {
+    /// Nothing watches for a runaway writer.
     Off,
+    /// A runaway writer is reported.
     Warn,
+    /// It is also blocked.
     Enforce,
 }
 

@@ -112,7 +112,6 @@ pub struct Config {
     /// Prefix of the keys of the v2 API; `None` if it is not served.
     pub v2_prefix: Option<String>,
     /// Prefix of those keys, also if the API is not served.
-    #[doc(hidden)]
     pub stored_v2_prefix: String,
     /// Automatic compaction.
     pub auto_compaction: AutoCompaction,

@@ -23,7 +23,6 @@ const THREAD_BYTES: usize = 32 * MIB;
 /// The shares leave room for the index of the keys, which has no limit, and for the free memory of the allocator. Every part
 /// takes one request or response even if that exceeds its budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct MemoryBudgets {
     /// Limit of the resident memory that the operator has set. The system's limit applies too, and may change.
     pub(crate) fixed_limit: Option<NonZeroU64>,

@@ -14,7 +14,6 @@ pub struct Observability {
     /// True if profiles are served: with `enable-pprof`, or at the log level `debug`.
     pub has_profiles: bool,
     /// True if `enable-pprof` is set.
-    #[doc(hidden)]
     pub asks_for_profiles: bool,
     /// The journal, and the treatment of rotated files.
     pub log_outputs: OutputOptions,

@@ -23,19 +23,23 @@ pub(crate) const FLAGS: &[Flag] = &[
 
 /// Options for the platform that runs a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct PlatformOptions {
+    /// Version of etcd that the member reports.
     pub version: Reported,
+    /// Password of the user `root`, if one is given.
     pub root_password: Option<Password>,
+    /// Value of `--require-auth`.
     pub requires_auth: bool,
+    /// Value of `--allow-rke2`.
     pub allows_rke2: bool,
 }
 
 /// Source of a password.
 #[derive(Clone, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Password {
+    /// The password itself.
     Text(String),
+    /// A file that has it.
     File(PathBuf),
 }
 

@@ -1,10 +1,9 @@
 //! Limits on the memory and the processors of the process. etcd has no such flags.
 
-use std::num::{NonZeroU64, NonZeroUsize};
+use std::num::NonZeroUsize;
 use std::{env, thread};
 
 use crate::flag::{Flag, FlagSupport, Kind, flag};
-use crate::flag_set::FlagSet;
 use crate::member_config::Config;
 
 #[rustfmt::skip]
@@ -17,7 +16,6 @@ pub(crate) const FLAGS: &[Flag] = &[
 
 impl Config {
     /// Returns the number of processors to use: those of `max-procs`, or else of `GOMAXPROCS`, or else of the system.
-    #[doc(hidden)]
     pub fn processors(&self) -> usize {
         self.max_procs
             .or_else(|| env::var("GOMAXPROCS").ok()?.parse().ok())
@@ -31,7 +29,6 @@ impl Config {
 /// more than `i64::MAX` bytes.
 ///
 /// Source: Go runtime/string.go `parseByteCount`.
-#[doc(hidden)]
 pub fn parse_byte_count(text: &str) -> Option<u64> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let (number, unit) = text.split_at(digits);
@@ -49,6 +46,8 @@ pub fn parse_byte_count(text: &str) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use std::num::NonZeroU64;
+
     use super::*;
     use crate::tests::{config, exit, load_with, output_text, with_file};
 

@@ -11,14 +11,15 @@ const CONNECTION_THREADS_MAX: usize = 64;
 
 /// Resources of the process, as they are at its start.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct Resources {
+    /// Memory that the process may use.
     pub memory_bytes: u64,
     /// Name of the setting that `memory_bytes` comes from.
     memory_source: &'static str,
     processors: usize,
     /// Number of connection threads.
     pub threads: usize,
+    /// Shares of that memory.
     pub budgets: MemoryBudgets,
 }
 
@@ -27,7 +28,7 @@ impl Resources {
     /// the machine.
     pub fn detect(config: &Config) -> Self {
         let flag_limit = config
-            .memory_limit()
+            .memory_limit
             .map(|bytes| (bytes.get(), "--memory-limit"));
         let go_limit = env::var("GOMEMLIMIT")
             .ok()

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::error::Error;
 use crate::flag::{Flag, FlagSupport, Kind, flag};
 use crate::flag_set::FlagSet;
-use crate::member_config::{Config, duration};
+use crate::member_config::duration;
 use crate::platform::Password;
 use crate::tls_options::path;
 
@@ -47,15 +47,20 @@ const SCHEMES: [&str; 5] = ["", "http", "https", "unix", "unixs"];
 
 /// Options of a shadow.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct ShadowOptions {
     /// **Invariant:** not empty, and all have the same scheme.
     pub endpoints: Vec<String>,
+    /// Value of `--shadow-cacert`.
     pub cacert: Option<PathBuf>,
+    /// Value of `--shadow-cert`.
     pub cert: Option<PathBuf>,
+    /// Value of `--shadow-key`.
     pub key: Option<PathBuf>,
+    /// Name and password for the source.
     pub user: Option<(String, Password)>,
+    /// Time between two comparisons with the source, if there are any.
     pub compare_interval: Option<Duration>,
+    /// False if that time is the default.
     pub is_compare_interval_given: bool,
 }
 

@@ -160,7 +160,6 @@ pub(crate) fn join(urls: &[Url]) -> String {
 }
 
 /// Returns the texts of URLs.
-#[doc(hidden)]
 pub fn url_texts(urls: &[Url]) -> Vec<String> {
     urls.iter().map(Url::to_string).collect()
 }

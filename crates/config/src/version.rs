@@ -22,20 +22,23 @@ pub const MAJOR_MINOR: (u32, u32) = (3, 7);
 
 /// Version of etcd that a member reports to clients and to other members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Reported {
+    /// Version of the server.
     pub server: &'static str,
     /// Highest cluster version in which the member runs.
     pub cluster: &'static str,
+    /// The first two numbers of that.
     pub major_minor: (u32, u32),
 }
 
 impl Reported {
+    /// The version whose behaviour Quorate has.
     pub const DEFAULT: Self = Self {
         server: ETCD_VERSION,
         cluster: CLUSTER_VERSION,
         major_minor: MAJOR_MINOR,
     };
+    /// The version for a cluster of etcd 3.8.
     pub const NEXT: Self = Self {
         server: "3.8.0",
         cluster: "3.8.0",

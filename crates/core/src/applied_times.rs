@@ -127,7 +127,6 @@ impl AppliedTimes {
     }
 
     /// Returns the first mark that includes a revision.
-    #[doc(hidden)]
     pub fn of_revision(&self, revision: i64) -> Option<DatedMark> {
         let first = self.marks.partition_point(|d| d.mark.revision < revision);
         self.marks.get(first).copied()

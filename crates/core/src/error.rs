@@ -103,11 +103,9 @@ pub enum Error {
     #[error("server stopped")]
     Stopped,
     /// A path no longer leads to the member's files.
-    #[doc(hidden)]
     #[error("this member's files were deleted, moved or hidden by a mount")]
     Suspended,
     /// The same, and other members may serve the request, which was not executed.
-    #[doc(hidden)]
     #[error("this member has no files; use another one")]
     Superseded,
 }

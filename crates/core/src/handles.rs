@@ -22,7 +22,6 @@ pub struct StoreHandles {
 
 impl StoreHandles {
     /// Returns handles whose reads fail instead of waiting for the disk.
-    #[doc(hidden)]
     #[must_use]
     pub fn memory_only(self) -> Self {
         Self {
@@ -33,7 +32,6 @@ impl StoreHandles {
     }
 
     /// Returns the keys whose current value is known to be damaged.
-    #[doc(hidden)]
     pub fn damaged_keys(&self) -> Vec<DamagedValue> {
         let mut values = self.backend.damaged_values();
         values.retain(|value| {

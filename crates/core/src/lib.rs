@@ -208,24 +208,19 @@ pub use api::{
     ApplyResult, AuthResponse, DowngradeAction, MemberChange, Proposal, Request, Submission,
     SubmitResult, Token,
 };
-#[doc(hidden)]
 pub use applied_times::{
     AppliedTimes, Contact, DatedMark, Observation, TimeMark, Timekeeper, clock_correction,
 };
-#[doc(hidden)]
 pub use applier::{ApplyError, CommittedEntry, LongWriteJob, LongWriteResult};
 pub use auto_compaction::AutoCompaction;
 pub use cluster::{ChangeError, Cluster, Member as ClusterMember, RestoreError};
-#[doc(hidden)]
 pub use condition::{Condition, IgnoredPeer, LeaderReport};
 pub use digest::{DIGEST_KEY, digest_of_row, digest_row, fold_digest, unknown_digest_until};
 pub use driver::admission::{
     Admission, AdmissionError, AdmissionLimits, Admitted, FairQueue, Flow, OPERATION_COST, Ticket,
 };
 pub use driver::api_handles::{Handles, ReplySink, RequestQueue};
-#[doc(hidden)]
 pub use driver::applier::{Applier, ApplySettings};
-#[doc(hidden)]
 pub use driver::comparison::{
     ComparisonReport, ComparisonTask, MemberComparison, SummaryProgress, TaskResult,
 };
@@ -233,27 +228,20 @@ pub use driver::corruption_check::{CorruptionMonitor, DIVERGED_MESSAGE, Verdict}
 pub use driver::image::{
     BACKEND_FILE, BatchPipeline, BboltEncoder, BboltSizer, BulkLoad, ImageError, Import,
     IncomingImage, InitialMember, RESTORING, ROWS_SUFFIX, RestoreConfig, Restored, RowDecoder,
-    RowEncoder, RowSnapshotInfo, Sequential, SnapshotInfo, backend_path, check_image,
-    has_new_history, image_file, import_image, import_image_through, install_image, install_rows,
-    is_received_file, mark_new_history, new_history_path, rename_received,
-    rename_received_for_removal, restore_backup, rows_file, unmark_new_history,
+    RowEncoder, RowSnapshotInfo, Sequential, SnapshotInfo, backend_path, bump_revision,
+    check_image, check_image_with, has_new_history, image_file, import_copy, import_image,
+    import_image_through, install_image, install_rows, is_received_file, mark_new_history,
+    new_history_path, rename_received, rename_received_for_removal, restore_backup, rows_file,
+    unmark_new_history,
 };
-#[doc(hidden)]
-pub use driver::image::{bump_revision, check_image_with, import_copy};
-#[doc(hidden)]
 pub use driver::lag_watchdog::{LAG_CHECK_MS, LagWatchdog};
-#[doc(hidden)]
 pub use driver::replacement::{ReplacementStep, replacement_steps};
 pub use driver::size_text::humanized;
-#[doc(hidden)]
 pub use driver::state_check::DigestResponse;
 pub use error::Error;
-#[doc(hidden)]
 pub use feed::{FEEDS_MAX, FeedError, FeedId, FeedReply};
 pub use handles::{CurrentStores, StoreHandles};
-#[doc(hidden)]
 pub use has_started::HasStarted;
-#[doc(hidden)]
 pub use history::{
     Branch, Custody, Lineage, LineageSummary, Moment, Origin, OwnData, Relation, Volumes,
 };
@@ -264,33 +252,24 @@ pub use metrics::{
     APPLY_BOUNDS, Counter, ExponentialHistogram, FIRST_APPLY_BOUND_NS, FIRST_REQUEST_BOUND_NS,
     MemberMetrics, OpCounts, REQUEST_BOUNDS, TTL_BOUNDS,
 };
-#[doc(hidden)]
-pub use output::FailureKind;
 pub use output::{
-    LogEvent, MemberChangeKind, Output, PeerChange, SnapshotInstall, SnapshotSource, SnapshotToSave,
+    FailureKind, LogEvent, MemberChangeKind, Output, PeerChange, SnapshotInstall, SnapshotSource,
+    SnapshotToSave,
 };
 pub use parts::context::Stopwatch;
-#[doc(hidden)]
 pub use parts::guard::{ADVICE as LOSS_ADVICE, Introduction};
 pub use parts::leases::ListJob;
-#[doc(hidden)]
 pub use parts::proposals::{Author, OwnRevision, SkippedRevisions, entry_user};
-#[doc(hidden)]
-pub use parts::raft_node::{LogRead, LogReadJob};
-pub use parts::raft_node::{RecoveredLog, update_snapshot_metadata};
+pub use parts::raft_node::{LogRead, LogReadJob, RecoveredLog, update_snapshot_metadata};
 pub use promotion_metrics::PromotionMetrics;
 pub use quorate_snap::ImageHash;
 pub use quota::{DEFAULT_QUOTA_BYTES, Quota, QuotaUsage, Space, cost, put_cost, txn_cost};
 pub use raft_conversion::CONF_STATE_KEY;
 pub use redact::{delete_text, put_text, range_text, request_text, txn_text};
 pub use settings::{Settings, request_timeout_ms};
-#[doc(hidden)]
 pub use state_summary::{StateCapture, StateSummary};
-#[doc(hidden)]
-pub use status::LogBeginning;
-pub use status::MemberStatus;
+pub use status::{LogBeginning, MemberStatus};
 pub use stores::{Stores, response_limit};
 pub use thresholds::Thresholds;
 pub use v2_request::V2Request;
-#[doc(hidden)]
 pub use versions::COPY_VERSION_MAX;

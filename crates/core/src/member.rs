@@ -80,7 +80,6 @@ impl Member {
     }
 
     /// Returns the cause of the first fatal error, or `None` if there was none.
-    #[doc(hidden)]
     pub fn failure_kind(&self) -> Option<FailureKind> {
         self.cx.failure()
     }
@@ -108,7 +107,6 @@ impl Member {
 
     /// Returns true if the unflushed data is twice the amount at which this member's own writes wait. It then takes no
     /// entries from other members either: they would be applied faster than they are flushed, and fill its memory.
-    #[doc(hidden)]
     pub fn is_flush_far_behind(&self) -> bool {
         storage::is_flush_far_behind(&self.cx, &self.stores.backend)
     }

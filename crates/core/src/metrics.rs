@@ -65,7 +65,6 @@ impl<const BOUNDS: usize> ExponentialHistogram<BOUNDS> {
     }
 
     /// Returns the histogram for a scrape.
-    #[doc(hidden)]
     pub fn histogram(&self) -> &Histogram<OneThread> {
         &self.0
     }

@@ -52,41 +52,30 @@ pub struct Output {
     /// Events for the operator's log.
     pub notices: Vec<LogEvent>,
     /// Key index that was built while the snapshot in [`Self::install`] arrived.
-    #[doc(hidden)]
     pub key_index: Option<KeyIndexBuilder>,
     /// Job to run on another thread. Report its result with [`crate::Member::handle_long_write`].
-    #[doc(hidden)]
     pub long_write: Option<LongWriteJob>,
     /// Job to run on another thread. Report its result with [`crate::Member::handle_listed`].
     pub list_job: Option<ListJob>,
     /// Job to run on another thread. Report its result with [`crate::Member::handle_log_read`].
-    #[doc(hidden)]
     pub log_read: Option<LogReadJob>,
     /// Peers to send [`crate::Member::introduction_to`] to. Report each result with [`crate::Member::handle_introduction`].
-    #[doc(hidden)]
     pub introductions: Vec<MemberId>,
     /// True if the member must exit, because it believes a claim that was passed to [`crate::Member::handle_rejection`].
-    #[doc(hidden)]
     pub is_rejected: bool,
     /// Lineage to store for the next start. It need not be durable at once.
-    #[doc(hidden)]
     pub unstored_history: Option<Lineage>,
     /// New revisions of this member's requests, in ascending order.
-    #[doc(hidden)]
     pub own_revisions: Vec<OwnRevision>,
     /// New revisions of any member whose entries name a user, each with that user, in ascending order.
-    #[doc(hidden)]
     pub revision_users: Vec<(i64, String)>,
     /// Revisions that came in a snapshot, and so are missing from `own_revisions`.
-    #[doc(hidden)]
     pub skipped_revisions: Option<SkippedRevisions>,
     /// Replies to [`crate::Member::request_feed`].
-    #[doc(hidden)]
     pub feed_replies: Vec<(FeedId, Result<FeedReply, FeedError>)>,
     /// Time since which the cluster may have had entries that this member has only just heard of.
     ///
     /// A leader sends only heartbeats to a follower whose responses it does not get, and these look like those of a quiet cluster.
-    #[doc(hidden)]
     pub missed_since_ms: Option<u64>,
 }
 
@@ -100,7 +89,6 @@ impl Output {
 }
 
 /// Cause of [`Output::fatal`].
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum FailureKind {
@@ -350,7 +338,6 @@ pub enum LogEvent {
         id: u64,
     },
     /// The entries after a member's snapshot are no longer kept for it, so it will get another snapshot.
-    #[doc(hidden)]
     SnapshotOutrun {
         /// The member.
         member: MemberId,
@@ -493,14 +480,16 @@ pub enum LogEvent {
         count: usize,
     },
     /// The same with their ids, for the audit log. They still have their keys.
-    #[doc(hidden)]
     RevokingLeases(Vec<quorate_proto::LeaseId>),
-    /// The entry with this index has raised or ended the alarm with this name, for the member with this id.
-    #[doc(hidden)]
+    /// An entry has raised or ended an alarm.
     AlarmChanged {
+        /// Index of the entry.
         index: u64,
+        /// Name of the alarm.
         name: &'static str,
+        /// Id of the member that it is for.
         id: u64,
+        /// True if it was raised.
         is_active: bool,
     },
     /// The leader's peer port refuses connections, as it does after its process has ended, so an election begins at once.

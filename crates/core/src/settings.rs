@@ -54,10 +54,8 @@ pub struct Settings {
     /// Highest cluster version that this member supports, as `X.Y.0`.
     pub cluster_version: String,
     /// Lineage that covers at least the applied entries; `None` if the driver exchanges no lineage summaries.
-    #[doc(hidden)]
     pub history: Option<Lineage>,
     /// Members of the cluster that this one joins.
-    #[doc(hidden)]
     pub remotes: Vec<pb::Member>,
     /// True if the cluster was restarted on purpose, from a backup or with this member as the only one left. Members with the
     /// previous lineage are then no evidence for a loss. For a few seconds, only members that are known to share the new one are accepted.
@@ -69,40 +67,30 @@ pub struct Settings {
     /// it. The list shows whether this member has run before and lost its data. The first election of a cluster does not wait.
     pub expects_member_lists: bool,
     /// Milliseconds after which the member stops unless it has had a leader.
-    #[doc(hidden)]
     pub leader_within_ms: Option<u64>,
     /// True if a suspended member leaves its lost files once the cluster has all their data.
-    #[doc(hidden)]
     pub rejoins: bool,
     /// True if the member reports the revisions of its own requests, with their authors.
-    #[doc(hidden)]
     pub keeps_authors: bool,
     /// True if lease revocations are accepted up to twice [`Thresholds::apply_gap`], so that an overloaded member still releases keys.
     /// Source: etcd v3.7.1 server/etcdserver/util.go `exceedsRequestLimit`.
     pub has_priority_requests: bool,
     /// True if a leader transfers leadership while its disk is stalled or full, or its database is damaged.
-    #[doc(hidden)]
     pub hands_over_leadership: bool,
     /// True if a leader clears NOSPACE alarms itself. etcd leaves them to the operator.
-    #[doc(hidden)]
     pub disarms: bool,
     /// True if the member is a read replica.
-    #[doc(hidden)]
     pub is_read_replica: bool,
     /// True if response headers name the leader.
-    #[doc(hidden)]
     pub has_leader_in_headers: bool,
     /// Milliseconds between flushes of little data.
-    #[doc(hidden)]
     pub small_flush_interval_ms: u64,
     /// Work for applying entries between two calls of [`Member::take_output`](crate::Member::take_output), in the unit of [`quorate_mvcc::WorkMeter`]. The rest
     /// continues through jobs. With `None`, there is no limit, and the member itself reads the database file.
-    #[doc(hidden)]
     pub turn_work: Option<usize>,
     /// True if long lists of leases and of their keys become jobs. See [`Output::list_job`](crate::Output::list_job).
     pub has_list_jobs: bool,
     /// True if jobs read the entries for lagging followers from the WAL. Otherwise these stay in memory.
-    #[doc(hidden)]
     pub reads_wal: bool,
     /// Clock for measurements. With the default one, all durations are 0.
     pub stopwatch: Stopwatch,

@@ -59,7 +59,6 @@ pub struct MemberStatus {
 }
 
 /// Place from which a member's log is unbroken, unless it has released entries since.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogBeginning {
     /// Index of the first entry after the snapshot with which the member has started, or that it has received last.
@@ -132,13 +131,11 @@ impl MemberStatus {
     }
 
     /// Makes response headers name the leader, as etcd does from 3.8 on.
-    #[doc(hidden)]
-    pub fn enable_leader_in_headers(&self) {
+    pub(crate) fn enable_leader_in_headers(&self) {
         self.leader_in_headers.store(true, Ordering::Relaxed);
     }
 
     /// Returns the field `leader_id` of a response header.
-    #[doc(hidden)]
     pub fn header_leader_id(&self) -> u64 {
         match self.leader_in_headers.load(Ordering::Relaxed) {
             true => self.leader().0,
@@ -147,7 +144,6 @@ impl MemberStatus {
     }
 
     /// Returns the place from which the log is unbroken.
-    #[doc(hidden)]
     pub fn log_beginning(&self) -> LogBeginning {
         *self.log_beginning.read()
     }
@@ -193,7 +189,6 @@ impl MemberStatus {
     }
 
     /// Returns the state that this member has captured last.
-    #[doc(hidden)]
     pub fn state_capture(&self) -> Option<StateCapture> {
         self.details.read().state_capture
     }
@@ -203,19 +198,16 @@ impl MemberStatus {
     }
 
     /// Returns the times at which entries were applied. The member's driver records them, and waits for the guard.
-    #[doc(hidden)]
     pub fn applied_times(&self) -> MutexGuard<'_, AppliedTimes> {
         self.applied_times.lock()
     }
 
     /// Returns the state of the scrubber. Setting `is_busy` requests a round.
-    #[doc(hidden)]
     pub fn scrub(&self) -> MutexGuard<'_, pb::ScrubStatus> {
         self.scrub.lock()
     }
 
     /// Makes this member compare the states of all members when it next asks for their digests.
-    #[doc(hidden)]
     pub fn request_comparison(&self) {
         self.wants_comparison.store(true, Ordering::Relaxed);
     }
@@ -225,13 +217,11 @@ impl MemberStatus {
     }
 
     /// Returns the warning about the continuous backup, if there is one.
-    #[doc(hidden)]
     pub fn backup_warning(&self) -> Option<String> {
         self.details.read().backup_warning.clone()
     }
 
     /// Sets the warning about the continuous backup.
-    #[doc(hidden)]
     pub fn set_backup_warning(&self, warning: Option<String>) {
         self.details.write().backup_warning = warning;
     }
@@ -297,7 +287,6 @@ impl MemberStatus {
     }
 
     /// Returns true while committed entries wait for a request that reads or deletes many keys.
-    #[doc(hidden)]
     pub fn has_long_write(&self) -> bool {
         self.long_write.load(Ordering::Relaxed)
     }
@@ -343,7 +332,6 @@ impl MemberStatus {
     }
 
     /// Returns true if a member has had no connection to this one for several election timeouts, in which none was removed.
-    #[doc(hidden)]
     pub fn is_absent(&self, id: MemberId) -> bool {
         self.details.read().absent.contains(&id.0)
     }
@@ -369,32 +357,27 @@ impl MemberStatus {
     }
 
     /// Lets this member serve all calls while it is a learner too.
-    #[doc(hidden)]
-    pub fn set_read_replica(&self, is_replica: bool) {
+    pub(crate) fn set_read_replica(&self, is_replica: bool) {
         self.read_replica.store(is_replica, Ordering::Relaxed);
     }
 
     /// Returns true if this member was started as a read replica, even if it has become a voter.
-    #[doc(hidden)]
     pub fn is_read_replica(&self) -> bool {
         self.read_replica.load(Ordering::Relaxed)
     }
 
     /// Makes this member a shadow, before its first tick. It then changes neither keys nor members by itself, and takes entries of
     /// any size.
-    #[doc(hidden)]
     pub fn set_shadow(&self) {
         self.shadow.store(true, Ordering::Relaxed);
     }
 
     /// Returns true if this member is the copy of another cluster.
-    #[doc(hidden)]
     pub fn is_shadow(&self) -> bool {
         self.shadow.load(Ordering::Relaxed)
     }
 
     /// Returns true if this member is a learner that serves only the calls that one of etcd serves.
-    #[doc(hidden)]
     pub fn is_restricted_learner(&self) -> bool {
         self.is_learner() && !self.read_replica.load(Ordering::Relaxed)
     }

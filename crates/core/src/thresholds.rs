@@ -47,35 +47,25 @@ pub struct Thresholds {
     /// Size of the entries since the last WAL snapshot that triggers the next one, in bytes, however few they are.
     pub snapshot_log_bytes: u64,
     /// Largest number of leases or keys that the member lists without a job.
-    #[doc(hidden)]
     pub short_list_items: usize,
     /// Maximum number of unfinished list jobs. Further requests for long lists are rejected with "too many requests".
-    #[doc(hidden)]
     pub list_jobs: usize,
     /// Maximum number of entries in the reply of a feed, or in a read for a follower. At least 1.
-    #[doc(hidden)]
     pub feed_entries: usize,
     /// Size of data after which such a reply or read gets no further entry. At least 1.
-    #[doc(hidden)]
     pub feed_bytes: usize,
     /// Unflushed bytes from which the configured flush interval applies. Smaller flushes wait longer: each flush needs several
     /// disk syncs, which slow down the log, and the log already makes the data durable.
-    #[doc(hidden)]
     pub flush_soon_bytes: u64,
     /// Most authors that are kept beside those of waiting callers. Their requests were lost, or are late.
-    #[doc(hidden)]
     pub abandoned_authors: usize,
     /// Number of applied entries whose digests are kept. A power of two.
-    #[doc(hidden)]
     pub recent_digests: usize,
     /// Maximum number of voters with which raft starts without a joint configuration.
-    #[doc(hidden)]
     pub few_voters: usize,
     /// Number of branches in an excerpt of a lineage. At least 2.
-    #[doc(hidden)]
     pub excerpt_branches: usize,
     /// Size below which a database is sent so quickly that no more than the configured entries are kept for an absent follower.
-    #[doc(hidden)]
     pub small_database_bytes: u64,
 }
 

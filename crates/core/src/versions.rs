@@ -6,7 +6,6 @@ pub(crate) use quorate_proto::Version;
 pub(crate) const MIN_CLUSTER_VERSION: Version = Version { major: 3, minor: 0 };
 
 /// Highest cluster version of a copy of another cluster. Each member starts on it, and a later etcd upgrades it.
-#[doc(hidden)]
 pub const COPY_VERSION_MAX: Version = Version { major: 3, minor: 7 };
 
 /// Returns the next cluster version, or `None` if it does not change.

@@ -2,7 +2,6 @@
 
 /// Error that ends a discovery.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The client of the discovery service cannot be created: a certificate file cannot be used, or the login has failed.
     #[error("{0}")]

@@ -38,7 +38,6 @@ macro_rules! log {
 
 /// Settings of a discovery service. The fields are the flags `--discovery-*`, with their defaults.
 #[derive(Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ServiceOptions {
     /// Endpoints of the service.
     pub endpoints: Vec<String>,

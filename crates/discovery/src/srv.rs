@@ -12,7 +12,6 @@ use crate::error::Error;
 
 /// Settings of a member that finds its cluster in DNS.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct SrvOptions {
     /// Domain of the records (`--discovery-srv`).
     pub domain: String,
@@ -32,7 +31,6 @@ pub struct SrvOptions {
 
 /// A cluster from DNS.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SrvCluster {
     /// Members in the format of `--initial-cluster`. The others have numbers as names.
     pub initial_cluster: String,

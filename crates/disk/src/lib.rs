@@ -56,16 +56,13 @@ mod error_hints;
 mod location;
 mod locks;
 mod mapped;
-#[doc(hidden)]
 pub mod mounts;
 mod no_sync;
 mod open_misses;
 mod pinned;
 mod read_ahead;
 mod real;
-#[doc(hidden)]
 pub mod removed_file;
-#[doc(hidden)]
 pub mod replace;
 mod sim;
 mod spare;
@@ -74,25 +71,16 @@ mod traits;
 
 pub use atomic::replace_atomic;
 pub use copy_on_write::CopyOnWriteDisk;
-#[doc(hidden)]
-pub use directory::remove_tree;
-pub use directory::{create_dir_durable, is_volume_metadata};
-pub use error_hints::explain;
-#[doc(hidden)]
-pub use error_hints::{is_refusal, is_unreadable};
+pub use directory::{create_dir_durable, is_volume_metadata, remove_tree};
+pub use error_hints::{explain, is_refusal, is_unreadable};
 pub use mapped::Mapped;
-#[doc(hidden)]
 pub use no_sync::NoSyncDisk;
-#[doc(hidden)]
 pub use pinned::PinnedDisk;
-#[doc(hidden)]
 pub use read_ahead::ReadAhead;
 pub use real::RealDisk;
-#[doc(hidden)]
-pub use sim::FailureEffect;
 pub use sim::{
-    CrashPolicy, Fault, FaultEvent, Operation, OperationKind, SECTOR_BYTES, SimDisk, Unsynced,
+    CrashPolicy, FailureEffect, Fault, FaultEvent, Operation, OperationKind, SECTOR_BYTES, SimDisk,
+    Unsynced,
 };
-#[doc(hidden)]
 pub use spare::check_spare_space;
 pub use traits::{Disk, File, FreeSpace, OpenMode, read_exact_at};

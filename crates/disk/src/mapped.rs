@@ -57,7 +57,6 @@ impl Mapped {
     }
 
     /// Wraps bytes that were copied.
-    #[doc(hidden)]
     #[must_use]
     pub fn from_bytes(bytes: Vec<u8>) -> Mapped {
         Mapped(Source::Copy(bytes))

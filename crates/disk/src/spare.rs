@@ -13,7 +13,6 @@ const MB: u64 = 1_000_000;
 ///
 /// # Errors
 /// `StorageFull`, with the figures.
-#[doc(hidden)]
 pub fn check_spare_space(dir: &Path, needed_bytes: u64) -> io::Result<()> {
     check(Location::of(dir), needed_bytes)
 }

@@ -112,7 +112,6 @@ pub trait Disk: Send + Sync {
     ///
     /// # Errors
     /// Any I/O error.
-    #[doc(hidden)]
     fn read_link(&self, _path: &Path) -> io::Result<Option<PathBuf>> {
         Ok(None)
     }
@@ -121,7 +120,6 @@ pub trait Disk: Send + Sync {
     ///
     /// # Errors
     /// `Unsupported`, or any other I/O error.
-    #[doc(hidden)]
     fn create_link(&self, _target: &Path, _path: &Path) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -131,7 +129,6 @@ pub trait Disk: Send + Sync {
     ///
     /// # Errors
     /// Any I/O error.
-    #[doc(hidden)]
     fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
         Ok(match self.read_link(path)? {
             Some(target) if is_bare_name(&target) => path.with_file_name(target),
@@ -144,7 +141,6 @@ pub trait Disk: Send + Sync {
     ///
     /// # Errors
     /// `NotFound`, or any other I/O error.
-    #[doc(hidden)]
     fn pin_dir(&self, _path: &Path) -> io::Result<()> {
         Ok(())
     }
@@ -200,7 +196,6 @@ pub trait File: Send + Sync {
     ///
     /// # Errors
     /// Any I/O error.
-    #[doc(hidden)]
     fn has_other_names(&self) -> io::Result<bool> {
         Ok(false)
     }
@@ -230,13 +225,11 @@ pub trait File: Send + Sync {
     ///
     /// # Errors
     /// `WouldBlock` if the bytes are not cached, or the file system cannot tell. The default always returns that.
-    #[doc(hidden)]
     fn read_cached_at(&self, _buf: &mut [u8], _offset: u64) -> io::Result<()> {
         Err(io::ErrorKind::WouldBlock.into())
     }
 
     /// Begins to read `len` bytes at an offset into the page cache, and returns without waiting for them. It is only a hint.
-    #[doc(hidden)]
     fn will_need(&self, _offset: u64, _len: u64) {}
 
     /// Writes all bytes at an offset.
@@ -282,7 +275,6 @@ pub trait File: Send + Sync {
     ///
     /// # Errors
     /// `Unsupported`, or any other I/O error.
-    #[doc(hidden)]
     fn punch_hole(&self, _offset: u64, _len: u64) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }

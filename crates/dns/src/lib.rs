@@ -25,8 +25,6 @@ mod static_libc;
 
 pub use mock::MockServer;
 pub use resolver::{Resolver, lookup_addr};
-#[doc(hidden)]
 pub use shared_lookups::{SharedLookups, keep_lookup_thread};
 pub use srv::Srv;
-#[doc(hidden)]
 pub use static_libc::use_builtin_lookups;

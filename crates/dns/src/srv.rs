@@ -2,7 +2,6 @@
 
 /// A server of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Srv {
     /// Host name, with a trailing dot.
     pub target: String,

@@ -23,8 +23,6 @@ use crate::directories::{
     Directories, ETCD_DATABASE_FILE, Format, exists, remove_if_exists, sync_dir,
 };
 use crate::error::{Error, io_error};
-use crate::from_etcd::find_format;
-use crate::journal::Journal;
 use crate::log_reader::map;
 
 mod two_copies;
@@ -91,7 +89,6 @@ impl Directories {
     ///
     /// # Errors
     /// [`Error::Io`].
-    #[doc(hidden)]
     pub fn has_database(&self, disk: &dyn Disk, format: Format) -> Result<bool, Error> {
         let (link, file) = self.contents(disk)?;
         let etcd = Content::Known(Format::Etcd);
@@ -123,7 +120,6 @@ impl Directories {
     ///
     /// # Errors
     /// [`Error::TwoDatabases`]; a file cannot be read.
-    #[doc(hidden)]
     pub fn find_database(&self, disk: &dyn Disk) -> Result<PathBuf, Error> {
         let link = self.database(Format::Quorate);
         let file = self.database(Format::Etcd);

@@ -129,7 +129,6 @@ impl Directories {
     ///
     /// # Errors
     /// [`Error::Io`].
-    #[doc(hidden)]
     pub fn find_interrupted_replacement(&self, disk: &dyn Disk) -> Result<Option<PathBuf>, Error> {
         for dir in self.with_replaced_files() {
             let missing = interrupted_replacements(disk, &dir).map_err(io_error("list", &dir))?;
@@ -144,7 +143,6 @@ impl Directories {
     ///
     /// # Errors
     /// [`Error::Io`].
-    #[doc(hidden)]
     pub fn finish_replacements(&self, disk: &dyn Disk) -> Result<(), Error> {
         for dir in self.with_replaced_files() {
             finish_replacements(disk, &dir).map_err(io_error("finish a replacement in", &dir))?;
@@ -156,7 +154,6 @@ impl Directories {
     ///
     /// # Errors
     /// The directory is in use, or [`Error::Io`].
-    #[doc(hidden)]
     pub fn lock_and_finish_replacements(&self, disk: &dyn Disk) -> Result<(), Error> {
         if self.find_interrupted_replacement(disk)?.is_none() {
             return Ok(());
@@ -166,7 +163,6 @@ impl Directories {
     }
 
     /// Returns the directories in which files are replaced.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_replaced_files(&self) -> [PathBuf; 3] {
         [

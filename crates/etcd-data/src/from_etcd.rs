@@ -21,7 +21,6 @@ const NEW_HISTORY_FILE: &str = "new-history";
 
 /// Options of [`take_over`].
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Options {
     /// Options of the new log.
     pub wal: quorate_wal::Options,
@@ -49,7 +48,6 @@ pub struct NewCluster {
 
 /// Step of [`take_over`], for the log of the server.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum Progress<'a> {
     /// A conversion that was committed before a crash is being completed.
     Completing,
@@ -70,7 +68,6 @@ pub enum Progress<'a> {
         rows_total: u64,
     },
     /// A copy of the directory had two states of Quorate's database, and one was moved aside.
-    #[doc(hidden)]
     MovedSecondCopy {
         /// Its new path.
         path: &'a std::path::Path,
@@ -79,7 +76,6 @@ pub enum Progress<'a> {
 
 /// Result of [`take_over`].
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct TakeOver {
     /// The member.
     pub state: MemberState,
@@ -115,7 +111,6 @@ pub fn take_over(
 
 /// Decides whether a member is converted. It gets the member's id, and the members at the end of its log. An error is the reason
 /// not to convert it.
-#[doc(hidden)]
 pub type MemberCheck<'a> = dyn Fn(u64, &[ClusterMember]) -> Result<(), String> + 'a;
 
 /// Converts a directory as [`take_over`] does, if `check` passes. That is called before the conversion writes anything.
@@ -125,7 +120,6 @@ pub type MemberCheck<'a> = dyn Fn(u64, &[ClusterMember]) -> Result<(), String> +
 ///
 /// # Errors
 /// [`Error::Refused`] with the reason that `check` gives, and the errors of [`take_over`].
-#[doc(hidden)]
 pub fn take_over_if(
     disk: &Arc<dyn Disk>,
     dirs: &Directories,
@@ -198,7 +192,6 @@ pub fn take_over_if(
 }
 
 /// Returns true if [`take_over`] has work to do, or a reason to fail.
-#[doc(hidden)]
 pub fn needs_take_over(disk: &dyn Disk, dirs: &Directories) -> bool {
     exists(disk, &Journal::path(dirs)).unwrap_or(true)
         || dirs.has_database(disk, Format::Etcd).unwrap_or(true)
@@ -211,7 +204,6 @@ pub fn needs_take_over(disk: &dyn Disk, dirs: &Directories) -> bool {
 ///
 /// # Errors
 /// Those of the conversion. Beside a running etcd, a file may also have changed while it was read.
-#[doc(hidden)]
 pub fn check_take_over(
     disk: &dyn Disk,
     dirs: &Directories,
@@ -238,7 +230,6 @@ pub fn check_take_over(
 }
 
 /// Returns true if etcd or Quorate runs on a directory.
-#[doc(hidden)]
 pub fn is_in_use(disk: &dyn Disk, dirs: &Directories) -> bool {
     matches!(
         dirs.lock_existing(disk, OpenMode::Read),

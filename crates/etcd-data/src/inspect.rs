@@ -17,7 +17,6 @@ use crate::to_etcd::StoppedMember;
 
 /// Description of a data directory.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Inspection {
     /// Format of the files; `None` if there are none, or during a conversion.
     pub format: Option<Format>,
@@ -39,7 +38,6 @@ pub struct Inspection {
 
 /// Action of a start of Quorate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum StartAction {
     /// There is no member yet: the start creates a cluster or joins one.
     Bootstrap,

@@ -12,7 +12,6 @@ use crate::journal::Journal;
 
 /// A directory with files from before a conversion. They are outdated as soon as the member has run again.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct KeptFiles {
     /// Program that wrote the files.
     pub format: Format,

@@ -63,7 +63,6 @@ mod log_writer;
 mod membership;
 mod plan;
 mod record;
-#[doc(hidden)]
 pub mod remedy;
 mod salvage;
 mod simulated_etcd;
@@ -76,21 +75,18 @@ mod v2_store;
 // Re-exported because their types appear in public signatures.
 pub use {quorate_core, quorate_disk, quorate_proto, quorate_wal};
 
-#[doc(hidden)]
 pub use database_names::{link_database, restore_link};
-#[doc(hidden)]
 pub use defragment::defragment_etcd;
 pub use directories::{Directories, Format};
 pub use error::Error;
-#[doc(hidden)]
 pub use export_log::export_log;
-#[doc(hidden)]
-pub use from_etcd::{MemberCheck, check_take_over, is_in_use, needs_take_over};
-pub use from_etcd::{NewCluster, Options, Progress, TakeOver, take_over, take_over_if};
+pub use from_etcd::{
+    MemberCheck, NewCluster, Options, Progress, TakeOver, check_take_over, is_in_use,
+    needs_take_over, take_over, take_over_if,
+};
 pub use inspect::{Inspection, StartAction, inspect};
 pub use kept_files::{KeptFiles, drop_etcd_files, kept_files};
 pub use log_reader::TornWrite;
-#[doc(hidden)]
 pub use salvage::{Salvaged, check_wal, lacks_wal, salvage, salvage_mark, salvage_to_snapshot};
 pub use state::MemberState;
 pub use to_etcd::to_etcd;

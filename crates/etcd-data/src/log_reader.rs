@@ -22,7 +22,6 @@ pub(crate) const NUMBER_MAX: u64 = 1 << 62;
 
 /// Position of an incomplete write at the end of etcd's log. It was never acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TornWrite {
     /// The last segment.
     pub path: PathBuf,

@@ -55,7 +55,6 @@ pub(crate) struct Findings {
 
 /// Result of [`salvage`].
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Salvaged {
     /// True if the database was rebuilt from the WAL.
     pub is_rebuilt: bool,
@@ -394,7 +393,6 @@ fn write_snapshot(txn: ReadTxn, output: &mut dyn Write) -> io::Result<()> {
 ///
 /// # Errors
 /// The database cannot be read.
-#[doc(hidden)]
 pub fn salvage_mark(backend: &Backend) -> Result<u64, quorate_backend::Error> {
     Ok(backend
         .read()?

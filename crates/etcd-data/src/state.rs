@@ -8,7 +8,6 @@ use crate::membership::Membership;
 
 /// Summary of a member's data.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MemberState {
     /// Ids of the member and its cluster.
     pub identity: Identity,

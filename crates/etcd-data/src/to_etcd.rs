@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_backend::Backend;
-use quorate_core::{BboltEncoder, Cluster, image_file, received_file};
+use quorate_core::{BboltEncoder, Cluster, image_file, rows_file};
 use quorate_disk::{CopyOnWriteDisk, Disk, File, OpenMode};
 use quorate_proto::Version;
 use quorate_wal::{Entry, HardState, SnapshotMark, Wal};
@@ -215,7 +215,7 @@ fn database_too_old(
     applied_index: u64,
     snapshot_index: u64,
 ) -> Error {
-    let received_names = [received_file(snapshot_index), image_file(snapshot_index)];
+    let received_names = [rows_file(snapshot_index), image_file(snapshot_index)];
     let is_present = |name: &String| disk.exists(&dirs.snap.join(name)).unwrap_or(false);
     // A start creates the database from a complete log, or installs the received snapshot.
     let can_start_recover = snapshot_index == 0 || received_names.iter().any(is_present);

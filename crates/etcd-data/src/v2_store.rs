@@ -21,7 +21,6 @@ use crate::snapshot_file;
 
 /// Stored form of the v2 store of etcd 3.5 or older.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StoredV2Store {
     /// JSON of the store in the newest snapshot; `None` if the log is complete from its first entry.
     pub snapshot: Option<Bytes>,
@@ -53,7 +52,6 @@ impl StoredV2Store {
     ///
     /// # Errors
     /// Returns the reason if the snapshot or an entry does not fit in a tree.
-    #[doc(hidden)]
     pub fn to_dump(&self) -> Result<Dump, String> {
         let restored = self.snapshot.as_deref().map(restore).transpose();
         let mut store = restored

@@ -201,7 +201,6 @@ impl ApiServer {
     }
 
     /// Sets the memory for receive windows beyond the initial ones. With less than 128 MiB, these are smaller too.
-    #[doc(hidden)]
     pub fn set_window_budget(&mut self, bytes: usize) {
         let Some(first) = self.workers.first() else {
             return;
@@ -218,7 +217,6 @@ impl ApiServer {
 
     /// Lowers the memory for large responses to `bytes`, and a quarter more for whole responses. A response that needs more
     /// counts as three quarters of it.
-    #[doc(hidden)]
     pub fn set_response_budget(&mut self, bytes: usize) {
         let budget = Arc::new(MemoryBudget::new(bytes));
         for worker in &mut self.workers {
@@ -227,7 +225,6 @@ impl ApiServer {
     }
 
     /// Sets the function with which a connection thread that is not busy returns its free memory to the system.
-    #[doc(hidden)]
     pub fn set_memory_release(&mut self, release: fn()) {
         for worker in &mut self.workers {
             worker.release_memory = release;
@@ -236,7 +233,6 @@ impl ApiServer {
 
     /// Makes a stop close each connection after its last response, without waiting for its client. That client may run on the very
     /// thread that waits for the stop.
-    #[doc(hidden)]
     pub fn stop_without_clients(&mut self) {
         for worker in &mut self.workers {
             worker.shutdown = Shutdown::Unconfirmed;
@@ -274,7 +270,6 @@ impl ConnectionThread {
     /// # Errors
     ///
     /// As [`ConnectionThread::run`].
-    #[doc(hidden)]
     pub fn run_timed<S: Service>(
         self,
         make: impl FnOnce() -> S,

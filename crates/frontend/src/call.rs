@@ -19,26 +19,20 @@ const LIBRARY_BYTES_MAX: usize = 96;
 ///
 /// The default is a call of the server itself, without a user or a connection.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Call {
     /// Metadata of the request.
     pub metadata: Metadata,
     /// Trace context of the client. The service that traces the call takes it.
     pub trace: Option<Box<TraceHeaders>>,
     /// Verified certificate of the client. Calls through the JSON gateway have none.
-    #[doc(hidden)]
     pub certificate: Option<ClientCertificate>,
     /// User that needs no further proof. Only a service sets it, after it has checked a proof.
-    #[doc(hidden)]
     pub verified_user: Option<Box<str>>,
     /// Method of Quorate's own service, if the call is for that. Its [`Method`](crate::Method) is then `MaintenanceStatus`.
-    #[doc(hidden)]
     pub insight: Option<InsightMethod>,
     /// Name under which its writes are audited.
-    #[doc(hidden)]
     pub method_name: &'static str,
     /// True if it is a part of a request that has reserved the memory for it. It must not wait for more of the same budget.
-    #[doc(hidden)]
     pub has_reserved_memory: bool,
     connection: Option<Rc<CallConnection>>,
     deadline: Option<Instant>,
@@ -110,7 +104,6 @@ impl Call {
     }
 
     /// Returns the `user-agent` of the client; empty if it is unknown.
-    #[doc(hidden)]
     pub fn library(&self) -> &str {
         let library = self
             .connection
@@ -120,7 +113,6 @@ impl Call {
     }
 
     /// Makes a gRPC client connect anew, to another server if it knows one. Its running calls continue.
-    #[doc(hidden)]
     pub fn dismiss_client(&self) {
         if let Some(connection) = &self.connection {
             connection.is_dismissed.set(true);
@@ -128,13 +120,11 @@ impl Call {
     }
 
     /// Returns the common name of the connection's verified certificate, whether it stands for a user or not.
-    #[doc(hidden)]
     pub fn common_name(&self) -> Option<&str> {
         self.connection.as_ref()?.info.common_name.as_deref()
     }
 
     /// Returns a call with the same connection and deadline, but without metadata, proofs or trace context.
-    #[doc(hidden)]
     #[must_use]
     pub fn anonymous(&self) -> Self {
         Self {
@@ -147,7 +137,6 @@ impl Call {
     }
 
     /// Returns the connection and the deadline of the call, and the input backlog at this moment.
-    #[doc(hidden)]
     pub fn origin(&self) -> CallOrigin {
         let Some(connection) = &self.connection else {
             return CallOrigin::UNKNOWN;
@@ -161,7 +150,6 @@ impl Call {
     }
 
     /// Returns the memory usage of the connection's large responses, or `None` for a call that does not count there.
-    #[doc(hidden)]
     pub fn usage(&self) -> Option<&Arc<ConnectionUsage>> {
         if self.has_reserved_memory {
             return None;
@@ -171,7 +159,6 @@ impl Call {
     }
 
     /// Sets room aside for a response of `bytes`. Returns `None` if the budget for unread responses has none.
-    #[doc(hidden)]
     pub fn expect_response(&self, bytes: usize) -> Option<ExpectedResponse> {
         match &self.connection {
             Some(connection) => connection.unsent.expect_response(bytes),
@@ -180,7 +167,6 @@ impl Call {
     }
 
     /// Returns a function that tells how much room the connection has at that time.
-    #[doc(hidden)]
     pub fn room_check(&self) -> impl Fn() -> Room + use<> {
         let connection = self.connection.clone();
         move || {
@@ -191,7 +177,6 @@ impl Call {
     }
 
     /// Returns true if so many responses are unread that only small ones may be made without reserved memory.
-    #[doc(hidden)]
     pub fn is_memory_short(&self) -> bool {
         let connection = self.connection.as_ref();
         connection.is_some_and(|connection| connection.unsent.is_halfway_to_hard_limit())
@@ -203,7 +188,6 @@ impl Call {
     /// # Cancel safety
     ///
     /// Safe.
-    #[doc(hidden)]
     pub async fn wait_for_reader(&self) {
         if self.responds_at_once
             && let Some(connection) = &self.connection

@@ -44,7 +44,6 @@ const COMMON_NAME_IGNORED: &str = "CommonName of client sending a request agains
 
 /// Options for HTTP requests of clients, apart from gRPC.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct HttpOptions {
     /// Origins whose web pages may call (`cors`). All may if the list contains `*`.
     pub cors: Vec<String>,

@@ -61,7 +61,6 @@ pub(crate) struct ConnectionInfo {
 ///
 /// Source: etcd v3.7.1 server/embed/serve.go `serve`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Traffic {
     /// All requests.
     #[default]
@@ -71,7 +70,6 @@ pub enum Traffic {
     /// Only the JSON gateway, health, metrics and version: `listen-client-http-urls`.
     Http,
     /// All requests, at `grpc-proxy`.
-    #[doc(hidden)]
     Proxy,
 }
 

@@ -15,7 +15,6 @@ pub struct HttpRoute(pub(crate) Rc<dyn RouteHandler>);
 
 impl HttpRoute {
     /// Creates a route from its handler.
-    #[doc(hidden)]
     pub fn new(handler: impl RouteHandler + 'static) -> Self {
         Self(Rc::new(handler))
     }

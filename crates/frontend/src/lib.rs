@@ -102,53 +102,32 @@ mod web_pages;
 
 pub mod fuzz;
 
-#[doc(hidden)]
 pub mod call;
-#[doc(hidden)]
 pub mod client_http;
-#[doc(hidden)]
 pub mod connection_info;
-#[doc(hidden)]
 pub mod gateway;
-#[doc(hidden)]
 pub mod http1;
-#[doc(hidden)]
 pub mod http_route;
-#[doc(hidden)]
 pub mod memory_budget;
-#[doc(hidden)]
 pub mod message;
-#[doc(hidden)]
 pub mod message_reader;
-#[doc(hidden)]
 pub mod metadata;
-#[doc(hidden)]
 pub mod metrics;
-#[doc(hidden)]
 pub mod redirect;
-#[doc(hidden)]
 pub mod remainder;
-#[doc(hidden)]
 pub mod request_budget;
-#[doc(hidden)]
 pub mod send_buffer;
-#[doc(hidden)]
 pub mod shared_count;
-#[doc(hidden)]
 pub mod shedder;
 
-#[doc(hidden)]
-pub use api_server::ThreadTurn;
-pub use api_server::{ApiServer, ConnectionThread, Stop, THREADS_MAX};
+pub use api_server::{ApiServer, ConnectionThread, Stop, THREADS_MAX, ThreadTurn};
 pub use call::Call;
 pub use client_http::HttpOptions;
 pub use connection_info::Traffic;
 pub use http_route::HttpRoute;
 pub use message::Message;
 pub use metadata::{ClientApiVersion, Metadata};
-#[doc(hidden)]
-pub use method::InsightMethod;
-pub use method::{Method, MethodKind, MethodLookup};
+pub use method::{InsightMethod, Method, MethodKind, MethodLookup};
 pub use metrics::{
     DefragmentGuard, HealthReport, Histogram, HistogramSnapshot, MaintenanceMetrics, MetricKind,
     MetricsOptions, Registry, Report, Reporter, TextEncoder, ThreadMetrics,

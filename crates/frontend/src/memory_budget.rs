@@ -112,6 +112,7 @@ pub struct ConnectionUsage {
 }
 
 impl ConnectionUsage {
+    /// Creates an empty share of `budget`.
     pub fn new(budget: Arc<MemoryBudget>) -> Arc<Self> {
         Arc::new(Self {
             budget,
@@ -162,6 +163,9 @@ impl ConnectionUsage {
     /// Reserves `kib` for a response. First waits until the connection is within its share of the budget, that is,
     /// until its client has read other responses. Then waits for free memory in the server; slow readers lose their
     /// responses meanwhile.
+    ///
+    /// # Errors
+    /// The status with which the call fails, if it cannot get the memory.
     pub async fn reserve(self: &Arc<Self>, kib: u32) -> Result<MemoryPermit, Status> {
         let budget = &*self.budget;
         // A response takes at most three quarters of the budget. With all of it, it would wait for every slow reader, and every

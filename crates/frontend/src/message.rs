@@ -123,7 +123,6 @@ impl Message {
     }
 
     /// Creates a message from its encoded bytes. Long ones are not copied, and are dropped when they are sent.
-    #[doc(hidden)]
     pub fn from_encoded(body: &Bytes) -> Self {
         let mut builder = MessageBuilder::with_shared(body.len(), 0, [body.len()].into_iter());
         builder.begin(body.len());
@@ -176,7 +175,6 @@ impl Message {
     }
 
     /// Appends the end of a large response, which is read from the store only when it is sent.
-    #[doc(hidden)]
     pub fn with_remainder(mut self, remainder: impl Remainder + 'static) -> Self {
         self.wire_len += remainder.wire_len();
         self.remainder = Some(Arc::new(remainder));
@@ -184,13 +182,11 @@ impl Message {
     }
 
     /// Returns true if a part of the message is still in the store.
-    #[doc(hidden)]
     pub fn has_remainder(&self) -> bool {
         self.remainder.is_some()
     }
 
     /// Removes the part that is still in the store. It must be sent directly after this message.
-    #[doc(hidden)]
     pub fn take_remainder(&mut self) -> Option<Arc<dyn Remainder>> {
         let remainder = self.remainder.take()?;
         self.wire_len -= remainder.wire_len();
@@ -220,7 +216,6 @@ impl Message {
 
     /// Attaches reserved memory, reduced to the size of the message. It stays reserved until the message is sent or
     /// dropped.
-    #[doc(hidden)]
     pub fn with_permit(self, mut permit: MemoryPermit) -> Self {
         permit.shrink(self.wire_len + self.chunks.len() * CHUNK_OVERHEAD_BYTES);
         self.with_shared_permit(Arc::new(permit))
@@ -228,7 +223,6 @@ impl Message {
 
     /// Announces the events that follow this first part of a watch response. `len` is the sum of
     /// [`ResponseSink::events_json_measure`](crate::ResponseSink::events_json_measure) over their parts, or 0 if it is unknown.
-    #[doc(hidden)]
     pub fn with_events_json_len(mut self, len: usize) -> Self {
         self.events_json_len = NonZeroUsize::new(len);
         self
@@ -239,7 +233,6 @@ impl Message {
     }
 
     /// Marks the message as the response to a write that is applied, which its client cannot ask for again.
-    #[doc(hidden)]
     pub fn of_write(mut self) -> Self {
         self.is_of_write = true;
         self
@@ -250,14 +243,12 @@ impl Message {
     }
 
     /// Attaches reserved memory that all parts of a large response share.
-    #[doc(hidden)]
     pub fn with_shared_permit(mut self, permit: Arc<MemoryPermit>) -> Self {
         self.memory_permit = Some(permit);
         self
     }
 
     /// Returns the first bytes of the first message. They have the header of a response.
-    #[doc(hidden)]
     pub fn first_bytes(&self) -> &[u8] {
         let first = self.chunks.first().filter(|chunk| chunk.own_len == 0);
         first
@@ -266,7 +257,6 @@ impl Message {
     }
 
     /// Returns the memory that a large response keeps until it is sent.
-    #[doc(hidden)]
     pub fn permit(&self) -> Option<&MemoryPermit> {
         self.memory_permit.as_deref()
     }
@@ -323,11 +313,13 @@ impl MessageBuilder {
         self.count += 1;
     }
 
+    /// Appends a copy of the bytes.
     #[inline]
     pub fn put_slice(&mut self, bytes: &[u8]) {
         self.buf.extend_from_slice(bytes);
     }
 
+    /// Appends a number as a varint.
     pub fn put_varint(&mut self, value: u64) {
         let mut encoded = [0; VARINT_BYTES_MAX];
         let mut rest = &mut encoded[..];

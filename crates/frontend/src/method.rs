@@ -164,18 +164,26 @@ impl Method {
     }
 }
 
-/// Method of the services `quorate.Insight` and `quorate.v1.Operator`. [`Method`] has only those of etcd, and programs may match all of its variants.
-#[doc(hidden)]
+/// Method of the services `quorate.Insight` and `quorate.v1.Operator`. [`Method`] has only those of etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InsightMethod {
+    /// The sizes of the keys, by prefix.
     Space,
+    /// The requests, clients and health of the members.
     Activity,
+    /// The earlier versions of keys.
     History,
+    /// The contents of the archive.
     Backups,
+    /// The recorded events.
     Events,
+    /// The statistics of the last day.
     LastDay,
+    /// The keys that were deleted.
     DeletedKeys,
+    /// The state of a shadow.
     ShadowStatus,
+    /// The promotion of a shadow.
     ShadowPromote,
 }
 

@@ -69,7 +69,6 @@ impl<S> ProfiledService<S> {
 
     /// Sets a function that makes the allocator return free memory to the system. It runs after each profile, on the thread
     /// that has freed the tables of symbols. These are larger than the heap of a small member.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_memory_release(mut self, release: fn()) -> Self {
         self.release_memory = release;

@@ -22,6 +22,9 @@ pub trait Remainder: std::fmt::Debug + Send + Sync {
     fn wire_len(&self) -> usize;
 
     /// Reads and encodes all remaining bytes of the response at once, on this thread.
+    ///
+    /// # Errors
+    /// The status with which the call fails, if the store cannot be read.
     fn read_all(&self) -> Result<Vec<Message>, Status>;
 
     /// Starts a task that reads the remaining bytes of the response in pieces, one piece ahead of the client.

@@ -259,8 +259,10 @@ impl RequestQuota {
     }
 
     /// Waits for the memory of a decoded request, and returns the permits of the connection and of the process. A
-    /// request that needs more than the whole pool takes all of it, and so runs alone. Fails if it needs more than
-    /// twice the pool of the process.
+    /// request that needs more than the whole pool takes all of it, and so runs alone.
+    ///
+    /// # Errors
+    /// It needs more than twice the pool of the process.
     pub async fn take_decoded(&self, bytes: usize) -> Result<[OwnedSemaphorePermit; 2], Status> {
         if bytes / 1024 > 2 * self.process.decoded.kib as usize {
             return Err(Status::REQUEST_TOO_LARGE);

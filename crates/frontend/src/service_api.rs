@@ -300,7 +300,6 @@ impl ResponseSink {
     }
 
     /// Returns the function that measures encoded watch events as JSON, if the caller gets JSON.
-    #[doc(hidden)]
     pub fn events_json_measure(&self) -> Option<fn(&[u8]) -> usize> {
         matches!(self.target, ResponseTarget::Gateway(_)).then_some(crate::gateway::events_json_len)
     }

@@ -15,6 +15,7 @@ pub struct SharedCount {
 }
 
 impl SharedCount {
+    /// Creates a part of `sum` that is 0.
     pub fn new(sum: Arc<AtomicUsize>) -> Self {
         let published = Cell::new(0);
         Self { sum, published }

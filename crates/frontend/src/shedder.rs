@@ -10,7 +10,6 @@ impl LoadShedder {
     pub(crate) const METHODS: [Method; 3] = [Method::KvPut, Method::KvDeleteRange, Method::KvTxn];
 
     /// Creates a shedder that refuses the writes which `filter` selects.
-    #[doc(hidden)]
     pub fn new(filter: impl WriteFilter + 'static) -> Self {
         Self(Box::new(filter))
     }

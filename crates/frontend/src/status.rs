@@ -326,10 +326,8 @@ impl Status {
     /// `etcdserver: server stopped`
     pub const STOPPED: Status = Status::fixed(Code::Unavailable, "etcdserver: server stopped");
     /// Refusal after which etcd's client repeats even a write at its next endpoint. The request was not applied.
-    #[doc(hidden)]
     pub const BEHIND: Status = Status::fixed(Code::Unavailable, "there is no connection available");
     /// Refusal of a write by a shadow. No client repeats a call with this code.
-    #[doc(hidden)]
     pub const SHADOW: Status = Status::fixed(
         Code::FailedPrecondition,
         "this member is a shadow and is read-only; send writes to its source, which `quoratectl shadow status` shows",

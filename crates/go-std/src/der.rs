@@ -5,14 +5,23 @@
 //!
 //! Source: X.690; golang.org/x/crypto/cryptobyte, as in Go 1.26.
 
+/// Tag of a boolean.
 pub const BOOLEAN: u8 = 0x01;
+/// Tag of an integer.
 pub const INTEGER: u8 = 0x02;
+/// Tag of a string of bits.
 pub const BIT_STRING: u8 = 0x03;
+/// Tag of a string of bytes.
 pub const OCTET_STRING: u8 = 0x04;
+/// Tag of an object identifier.
 pub const OID: u8 = 0x06;
+/// Tag of a time whose year has two digits.
 pub const UTC_TIME: u8 = 0x17;
+/// Tag of a time whose year has four digits.
 pub const GENERALIZED_TIME: u8 = 0x18;
+/// Tag of a sequence.
 pub const SEQUENCE: u8 = 0x30;
+/// Tag of a set.
 pub const SET: u8 = 0x31;
 /// The whole element `NULL`.
 pub const NULL: &[u8] = &[0x05, 0];
@@ -34,12 +43,14 @@ pub struct Reader<'a>(pub &'a [u8]);
 /// An algorithm identifier.
 #[derive(Clone, Copy)]
 pub struct Algorithm<'a> {
+    /// Contents of its object identifier.
     pub oid: &'a [u8],
     /// The whole element; empty if there is none.
     pub parameters: &'a [u8],
 }
 
 impl<'a> Reader<'a> {
+    /// Returns true if all elements are read.
     pub fn is_empty(self) -> bool {
         self.0.is_empty()
     }

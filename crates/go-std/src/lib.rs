@@ -9,31 +9,22 @@
 //! assert_eq!(Url::parse_for_member("HTTP://h:2380").unwrap().as_str(), "http://h:2380");
 //! ```
 
-#[doc(hidden)]
 pub mod amounts;
 mod boolean;
-#[doc(hidden)]
 pub mod browser;
-#[doc(hidden)]
 pub mod der;
 mod duration;
 pub mod json;
-#[doc(hidden)]
 pub mod moment;
 pub mod path;
-#[doc(hidden)]
 pub mod pem;
-#[doc(hidden)]
 pub mod pflag;
 mod quote;
-#[doc(hidden)]
 pub mod strconv;
 pub mod time;
 mod url;
-#[doc(hidden)]
 pub mod url_escape;
 
-#[doc(hidden)]
 pub use boolean::parse_bool;
 pub use duration::{GoDuration, parse_duration};
 pub use quote::quote;

@@ -20,7 +20,6 @@ const BASE64: GeneralPurpose =
 
 /// Contents of a PEM file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct File {
     /// Blocks in the order of the file.
     pub blocks: Vec<Block>,
@@ -30,7 +29,6 @@ pub struct File {
 
 /// A PEM block.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Block {
     /// Type of the contents, such as `CERTIFICATE`.
     pub label: String,

@@ -12,25 +12,35 @@ use crate::{parse_duration, quote, strconv};
 /// Type of a flag's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
+    /// `true` or `false`; the flag alone means `true`.
     Bool,
+    /// A number of 64 bits, with a sign.
     Int,
+    /// Any bytes.
     Text,
+    /// A duration such as `1m30s`.
     Duration,
+    /// Texts with commas between them. A repeated flag adds to the list.
     List,
 }
 
 /// Flag of a command.
 #[derive(Debug)]
 pub struct Flag {
+    /// Name, without the dashes.
     pub name: &'static str,
+    /// Letter of the short form.
     pub short: Option<u8>,
+    /// Type of the value.
     pub kind: Kind,
     /// Default value, in the flag's own syntax.
     pub default: &'static str,
+    /// Description for the help.
     pub usage: &'static str,
 }
 
 impl Flag {
+    /// Creates a flag with a default value.
     pub const fn new(
         name: &'static str,
         kind: Kind,
@@ -46,14 +56,17 @@ impl Flag {
         }
     }
 
+    /// Creates a switch that is off by default.
     pub const fn boolean(name: &'static str, usage: &'static str) -> Flag {
         Flag::new(name, Kind::Bool, "false", usage)
     }
 
+    /// Creates a flag for a number that is 0 by default.
     pub const fn int(name: &'static str, usage: &'static str) -> Flag {
         Flag::new(name, Kind::Int, "0", usage)
     }
 
+    /// Creates a flag for a text that is empty by default.
     pub const fn text(name: &'static str, usage: &'static str) -> Flag {
         Flag::new(name, Kind::Text, "", usage)
     }
@@ -133,6 +146,7 @@ pub struct Flags {
 }
 
 impl Flags {
+    /// Creates the `known` flags, with their default values.
     pub fn new(known: Vec<&'static Flag>) -> Flags {
         Flags {
             known,
@@ -141,6 +155,9 @@ impl Flags {
     }
 
     /// Parses the flags in `args` and returns the other arguments, in order.
+    ///
+    /// # Errors
+    /// The arguments ask for help, or a flag is unknown or has an invalid value.
     pub fn parse(&mut self, args: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, ParseError> {
         let mut positional = Vec::new();
         let mut args = args.iter();
@@ -298,6 +315,7 @@ impl Flags {
         String::from_utf8_lossy(&self.bytes(name)).into_owned()
     }
 
+    /// Returns the value of a duration flag.
     pub fn duration(&self, name: &str) -> Duration {
         match self.value(name) {
             Some(Value::Duration(value)) => value,
@@ -305,6 +323,7 @@ impl Flags {
         }
     }
 
+    /// Returns the items of a list flag.
     pub fn list(&self, name: &str) -> Vec<String> {
         match self.value(name) {
             Some(Value::List(value)) => value,

@@ -4,6 +4,9 @@ use crate::quote;
 
 /// Parses a number like `strconv.ParseInt(text, base, 64)`. If `base` is 0, a prefix `0x`, `0o`, `0b` or `0` selects
 /// the base.
+///
+/// # Errors
+/// Go's text, if the value is invalid.
 pub fn parse_int(text: &[u8], base: u32) -> Result<i64, String> {
     let (negative, digits) = match text.split_first() {
         Some((b'-', rest)) => (true, rest),
@@ -18,12 +21,18 @@ pub fn parse_int(text: &[u8], base: u32) -> Result<i64, String> {
 }
 
 /// Parses a number like `strconv.ParseUint(text, base, 64)`.
+///
+/// # Errors
+/// Go's text, if the value is invalid.
 pub fn parse_uint(text: &[u8], base: u32) -> Result<u64, String> {
     let value = magnitude(text, base).map_err(|why| error("ParseUint", text, why))?;
     value.ok_or_else(|| error("ParseUint", text, OUT_OF_RANGE))
 }
 
 /// Parses a boolean like `strconv.ParseBool(text)`.
+///
+/// # Errors
+/// Go's text, if the value is invalid.
 pub fn parse_bool(text: &[u8]) -> Result<bool, String> {
     crate::parse_bool(text).ok_or_else(|| error("ParseBool", text, INVALID))
 }

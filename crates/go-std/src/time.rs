@@ -26,7 +26,6 @@ pub fn format_rfc3339(ns: i64) -> String {
 }
 
 /// Formats seconds since 1970 in UTC, like Go's `time.RFC3339`.
-#[doc(hidden)]
 #[must_use]
 pub fn format_rfc3339_seconds(seconds: i64) -> String {
     let mut text = String::new();
@@ -35,7 +34,6 @@ pub fn format_rfc3339_seconds(seconds: i64) -> String {
 }
 
 /// Returns the seconds from 1970 to the begin of a day in UTC. Returns `None` if the years 0 to 9999 have no such day.
-#[doc(hidden)]
 #[must_use]
 pub fn seconds_of_date(year: i64, month: i64, day: i64) -> Option<i64> {
     let in_range = matches!((year, month, day), (0..=9999, 1..=12, 1..=31));

@@ -254,7 +254,6 @@ impl<B: Payload> Connection<B> {
     }
 
     /// Returns whether more data of a request may arrive.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_receiving(&self, id: StreamId) -> bool {
         let stream = self.streams.get(id.0);

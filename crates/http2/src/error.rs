@@ -29,7 +29,6 @@ impl ErrorCode {
 
 /// Error that ends a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The first bytes are not the preface of HTTP/2.
     #[error("the connection does not begin with HTTP/2's preface")]

@@ -52,9 +52,7 @@ mod window;
 mod connection;
 
 pub use config::Config;
-#[doc(hidden)]
-pub use connection::Probe;
-pub use connection::{Connection, ControlFrames, Refusal, StreamClosed, StreamId};
+pub use connection::{Connection, ControlFrames, Probe, Refusal, StreamClosed, StreamId};
 pub use error::{Error, ErrorCode};
 pub use frame::PREFACE;
 pub use head::RequestHead;

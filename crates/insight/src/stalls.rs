@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-#[doc(hidden)]
 pub use self::turns::{LONG_TURN, Turns};
 
 /// Shortest step that is kept.
@@ -19,10 +18,8 @@ const STALLS_MAX: usize = 1_024;
 pub struct Stalls {
     steps: Mutex<Steps>,
     /// Turns of the raft loop, on any thread.
-    #[doc(hidden)]
     pub raft_turns: Turns,
     /// Turns of all connection threads.
-    #[doc(hidden)]
     pub connection_turns: Turns,
 }
 

@@ -46,7 +46,6 @@ impl KeySnapshot {
     }
 
     /// Iterates over the keys in no particular order, without copying them.
-    #[doc(hidden)]
     pub fn iter(&self) -> Box<dyn Iterator<Item = &[u8]> + '_> {
         match self.list {
             Some(list) => Box::new(list.iter(&self.items)),

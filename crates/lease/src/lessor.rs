@@ -242,7 +242,6 @@ impl Lessor {
     }
 
     /// Iterates over the keys attached to a lease in no particular order, without copying them.
-    #[doc(hidden)]
     pub fn iter_keys(&self, id: LeaseId) -> impl Iterator<Item = &[u8]> {
         self.slot(id)
             .into_iter()
@@ -250,7 +249,6 @@ impl Lessor {
     }
 
     /// Returns the number of keys attached to a lease.
-    #[doc(hidden)]
     pub fn key_count_of(&self, id: LeaseId) -> usize {
         self.slot(id)
             .map_or(0, |slot| self.attachments.len_of(slot))
@@ -508,7 +506,6 @@ impl Lessor {
 
     /// Returns a snapshot of the keys of each of these leases that exists. The snapshots share their memory, so
     /// together they cost as much as one [`key_snapshot`](Self::key_snapshot).
-    #[doc(hidden)]
     pub fn key_snapshots(
         &self,
         ids: impl IntoIterator<Item = LeaseId>,

@@ -39,6 +39,4 @@ pub use logger::{Logger, QUEUE_BYTES_MAX, QUEUE_LINES_MAX};
 pub use options::{Format, Options, Output, OutputOptions};
 pub use record::Record;
 pub use redact::{HIDDEN, without_credentials};
-#[doc(hidden)]
-pub use rotation::RotatingFile;
-pub use rotation::Rotation;
+pub use rotation::{RotatingFile, Rotation};

@@ -62,7 +62,6 @@ pub struct Logger {
 impl Logger {
     /// Writes the last lines of a process that has no logger yet. If the outputs cannot be opened, they go to the default one. If no
     /// thread can be started, only that error is printed.
-    #[doc(hidden)]
     pub fn write_once(options: &Options, records: &[Record]) {
         match Logger::start(options).or_else(|_| Logger::start(&Options::default())) {
             Ok(logger) => {
@@ -135,7 +134,6 @@ impl Logger {
     }
 
     /// Returns a log without a writer, whose records become events of `tracing`. It must not be installed.
-    #[doc(hidden)]
     pub fn for_tracing() -> Logger {
         Logger {
             shared: Arc::new(Shared {

@@ -28,7 +28,6 @@ impl Default for Options {
 
 /// Further options of the outputs, for [`Logger::start_with`](crate::Logger::start_with).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct OutputOptions {
     /// Socket of the journal of systemd. With one, [`Options::outputs`] get only the lines that it does not take.
     pub journal: Option<PathBuf>,

@@ -32,7 +32,6 @@ pub struct Rotation {
 }
 
 /// The current log file.
-#[doc(hidden)]
 pub struct RotatingFile {
     backups: Backups,
     /// Wakes the thread that compresses rotated files; `None` if they are not compressed.

@@ -4,14 +4,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Marks a counter or histogram that any thread may write to.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct AnyThread;
 
 /// Marks a counter or histogram with a single writer, so that it needs no atomic read-modify-write instruction.
 ///
 /// If two threads write at the same time, one of the writes may be lost.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct OneThread;
 
 /// Value of a counter or a gauge. `W` says which threads write it.

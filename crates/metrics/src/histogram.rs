@@ -31,7 +31,6 @@ impl HistogramSnapshot {
     }
 
     /// Adds one observation. It serves a histogram that a lock protects.
-    #[doc(hidden)]
     pub fn observe(&mut self, value: f64) {
         let bucket = self.bounds.partition_point(|bound| *bound < value);
         if let Some(count) = self.counts.get_mut(bucket) {

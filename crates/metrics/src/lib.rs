@@ -32,9 +32,7 @@ mod text_format;
 pub use counter::{AnyThread, Counter, OneThread};
 pub use histogram::{Histogram, HistogramSnapshot};
 pub use placeholders::write_placeholders;
-#[doc(hidden)]
-pub use process::anonymous_bytes;
-pub use process::{ProcessSource, open_file_limit};
+pub use process::{ProcessSource, anonymous_bytes, open_file_limit};
 pub use reference_page::reference_page;
 pub use request_kinds::REQUEST_KINDS;
 pub use text_format::{MetricKind, TextEncoder};

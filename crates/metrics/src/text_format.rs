@@ -86,7 +86,6 @@ impl TextEncoder {
     /// # Panics
     ///
     /// If the table has no such metric.
-    #[doc(hidden)]
     pub fn own_metric(&mut self, name: &str) -> &mut Self {
         let family = families::find(name).filter(|family| family.origin == Origin::Own);
         self.begin(family.unwrap_or_else(|| panic!("the table of metrics has {name}")))
@@ -143,20 +142,17 @@ impl TextEncoder {
     }
 
     /// Adds a sample with an unsigned integer to a metric of the table. `values` are those of its labels.
-    #[doc(hidden)]
     pub fn labelled_sample(&mut self, values: &[&str], value: u64) -> &mut Self {
         self.labelled_float_sample(values, to_f64(value))
     }
 
     /// Adds a sample with a floating point number to a metric of the table. `values` are those of its labels.
-    #[doc(hidden)]
     pub fn labelled_float_sample(&mut self, values: &[&str], value: f64) -> &mut Self {
         let labels = self.name_labels(values);
         self.float_sample(&labels, value)
     }
 
     /// Adds the samples of a histogram to a metric of the table. `values` are those of its labels.
-    #[doc(hidden)]
     pub fn labelled_histogram(
         &mut self,
         values: &[&str],

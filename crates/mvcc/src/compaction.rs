@@ -174,19 +174,16 @@ impl CompactionJob {
     }
 
     /// Gives up the hash, so that the job reads no large value, and only the rows near those that it deletes.
-    #[doc(hidden)]
     pub fn skip_hash(&mut self) {
         self.keeps_hash = false;
     }
 
     /// Gives up the relocation, or the rest of it.
-    #[doc(hidden)]
     pub fn skip_relocation(&mut self) {
         self.relocates = false;
     }
 
     /// Returns the number of full batches of rows that it has read. etcd pauses after each.
-    #[doc(hidden)]
     pub fn finished_batches(&self) -> usize {
         self.read_rows / self.shared.options.compaction_batch_rows.max(1)
     }

@@ -78,14 +78,12 @@ pub enum Error {
     Backend(#[from] quorate_backend::Error),
 
     /// A [`WorkMeter`](crate::WorkMeter) has interrupted a write, which must continue on another thread.
-    #[doc(hidden)]
     #[error("the write is interrupted")]
     Interrupted,
 }
 
 impl Error {
     /// Returns true if a [memory-only](crate::Reader::memory_only) reader needs the file. Nothing has failed then.
-    #[doc(hidden)]
     pub fn would_block(&self) -> bool {
         matches!(self, Error::Backend(quorate_backend::Error::WouldBlock))
     }

@@ -167,7 +167,6 @@ impl EventLog {
     /// Removes the oldest revisions before `revision`, as long as the log has more than `bytes_min`. The newest one
     /// always stays, and so do those that a hub has not read. Removes nothing while a watcher waits for events: after a
     /// compaction, only the log has them.
-    #[doc(hidden)]
     pub fn forget_before(&self, revision: i64, bytes_min: usize) {
         let revision = revision.min(self.last_revision());
         let read_by_all_hubs = self.subscribers.lock().read_revision();
@@ -194,13 +193,11 @@ impl EventLog {
     }
 
     /// Raises the signals of all subscribers. Call it when another store has replaced that of this log.
-    #[doc(hidden)]
     pub fn signal_subscribers(&self) {
         self.subscribers.lock().signal_all();
     }
 
     /// Returns the limit for the memory of the log, in bytes.
-    #[doc(hidden)]
     pub fn bytes_max(&self) -> usize {
         self.bytes_max
     }

@@ -10,7 +10,6 @@ use crate::record::{join_key, key_parts_len};
 use crate::{Error, EventRecord, KeyRange, Reader};
 
 /// Sizes of the records of one key, in bytes.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeySizes {
     /// Size of its current version; 0 if it is deleted.
@@ -24,7 +23,6 @@ pub struct KeySizes {
 }
 
 /// A key at one moment.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeyState {
     /// Size of its version in bytes; 0 if it does not exist.
@@ -34,12 +32,10 @@ pub struct KeyState {
 }
 
 /// Main revision of a change, and the record of a put.
-#[doc(hidden)]
 pub type KeyChange = (i64, Option<Bytes>);
 
 impl Reader {
     /// Returns a key as it was just before a revision. It reads only the index.
-    #[doc(hidden)]
     pub fn key_state(&self, key: &[u8], before: Revision) -> KeyState {
         let index = self.shared.index.read();
         let Some(versions) = index.versions(key) else {
@@ -53,20 +49,17 @@ impl Reader {
     }
 
     /// Returns the revision of the last compaction that has removed all its history; -1 if there is none.
-    #[doc(hidden)]
     pub fn finished_compact_revision(&self) -> i64 {
         self.shared.finished_compaction.load(Ordering::Acquire)
     }
 
     /// Returns true if a read holds up a compaction at this revision.
-    #[doc(hidden)]
     pub fn is_pinned_below(&self, revision: i64) -> bool {
         self.shared.revisions.is_pinned_below(revision)
     }
 
     /// Examines the next chunk of keys of a range. Returns those that are deleted at the current revision, each with
     /// the revision of its deletion, and the rest of the range, or `None` at its end.
-    #[doc(hidden)]
     pub fn deleted_keys(&self, range: &KeyRange) -> (Vec<(Vec<u8>, i64)>, Option<KeyRange>) {
         let shared = &self.shared;
         let current = self.current_revision();
@@ -88,7 +81,6 @@ impl Reader {
     }
 
     /// Visits the keys of a range in order, as they are at the revision `now`, and were at `before`. It reads only the index.
-    #[doc(hidden)]
     pub fn visit_sizes(
         &self,
         range: &KeyRange,
@@ -140,7 +132,6 @@ impl Reader {
     ///
     /// # Errors
     /// `from` is compacted, or the backend fails.
-    #[doc(hidden)]
     pub fn events(
         &self,
         from: Revision,
@@ -165,7 +156,6 @@ impl Reader {
     ///
     /// # Errors
     /// The backend fails.
-    #[doc(hidden)]
     pub fn changes_of_key(
         &self,
         key: Bytes,

@@ -10,7 +10,6 @@ const ROW_BYTES: u64 = 17 + 16;
 const STEP_CHUNKS: usize = 128;
 
 /// A survey of the key index, in steps, for the keys that one revision has deleted.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct KeptDeletions {
     revision: i64,

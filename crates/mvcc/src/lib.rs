@@ -127,37 +127,26 @@ pub use error::Error;
 pub use event::{EventKind, EventRecord, RevisionEvents};
 pub use event_log::{EventLog, LogRead};
 pub use hash::{CompactionHash, HashKv};
-#[doc(hidden)]
 pub use inspect::{KeyChange, KeySizes, KeyState};
-#[doc(hidden)]
 pub use kept_deletions::KeptDeletions;
 pub use key_range::KeyRange;
-#[doc(hidden)]
 pub use lineage::can_follow;
 pub use options::Options;
 pub use pinned_read::PinnedRead;
-#[doc(hidden)]
 pub use put_guard::deleted_key_put;
 pub use quorate_backend::Revision;
 pub use range::RangeResult;
 pub use range_cursor::RangeCursor;
-#[doc(hidden)]
 pub use range_filters::RangeFilters;
 pub use range_stream::{RangeChunk, RangeStream, RangeStreamOptions, RangeSummary};
 pub use reader::Reader;
 pub use response_limit::{WriteResult, may_read_much};
-pub use restore::KeyIndexBuilder;
-#[doc(hidden)]
-pub use restore::{RangeBatch, RangeIndexes, RangeScan};
-pub use store::Store;
-#[doc(hidden)]
-pub use store::{PartialTxn, WorkMeter};
+pub use restore::{KeyIndexBuilder, RangeBatch, RangeIndexes, RangeScan};
+pub use store::{PartialTxn, Store, WorkMeter};
 pub use txn::{OpResult, TxnResult, is_read_only, is_serializable};
 pub use view::ReadLimit;
 pub use watch::{
-    DeferredResponse, EventBatch, History, ResponsePart, StreamId, WatchCreate, WatchHub,
-    WatchOptions, WatchResponse, WatchStats,
+    DeferredResponse, EventBatch, EventSignal, FileRead, History, RangeSubscription, ResponsePart,
+    Skippable, StreamId, WatchCreate, WatchHub, WatchOptions, WatchResponse, WatchStats,
 };
-#[doc(hidden)]
-pub use watch::{EventSignal, FileRead, RangeSubscription, Skippable};
 pub use write_results::{DeleteResult, LeaseChanges, PutResult};

@@ -3,7 +3,6 @@ use quorate_proto::mvccpb::KeyValue;
 
 /// Returns true if one history can have both states of a key: `old` at `revision`, and `later` at that revision or a later one.
 /// `old` is `None` if the key did not exist then.
-#[doc(hidden)]
 #[must_use]
 pub fn can_follow(old: Option<&KeyValue>, revision: i64, later: &KeyValue) -> bool {
     if later.mod_revision <= revision {

@@ -27,7 +27,6 @@ impl Reader {
     ///
     /// # Errors
     /// [`Error::KeyNotFound`] if that key does not exist anyway, [`Error::TooLarge`] if the compares exceed the limit.
-    #[doc(hidden)]
     pub fn guard_txn(
         &self,
         request: &TxnRequest,
@@ -65,7 +64,6 @@ impl Reader {
 
 /// Returns the key of a put with `ignore_value` or `ignore_lease` that the transaction may have deleted before, for some result of
 /// its compares. Such a transaction must pass [`Reader::guard_txn`] before it is proposed.
-#[doc(hidden)]
 pub fn deleted_key_put(request: &TxnRequest) -> Option<&Bytes> {
     find_put(request, None, &mut |txn| [true, !txn.compare.is_empty()]).err()
 }

@@ -126,7 +126,6 @@ impl RangeCursor {
     ///
     /// # Errors
     /// [`Error::TooLarge`] if that exceeds the limit of the read.
-    #[doc(hidden)]
     pub fn is_larger_than(&self, bytes_max: usize) -> Result<bool, Error> {
         let range = self.read.range(self.index);
         let request = &range.request;

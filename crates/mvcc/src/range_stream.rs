@@ -102,7 +102,6 @@ impl RangeStream {
     }
 
     /// Lets the next chunks wait for the disk, even if a memory-only reader has opened the stream.
-    #[doc(hidden)]
     #[must_use]
     pub fn into_blocking(mut self) -> RangeStream {
         self.reader = self.reader.blocking();

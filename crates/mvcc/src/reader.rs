@@ -35,7 +35,6 @@ impl Reader {
     }
 
     /// Returns a reader that [fails](Error::would_block) instead of reading the file. Hashes and pinned reads still read it.
-    #[doc(hidden)]
     #[must_use]
     pub fn memory_only(&self) -> Reader {
         Reader {
@@ -45,7 +44,6 @@ impl Reader {
     }
 
     /// Returns a reader of the same store that may wait for the disk.
-    #[doc(hidden)]
     #[must_use]
     pub fn blocking(&self) -> Reader {
         Reader::new(Arc::clone(&self.shared))
@@ -168,7 +166,6 @@ impl Reader {
 
     /// Returns true if the compares of a writing transaction and the reads for its response would now examine more than
     /// `limit.keys_max` keys, before the response exceeds `limit.bytes_max`. It tells why [`Reader::response_bytes`] has failed.
-    #[doc(hidden)]
     pub fn examines_too_many_keys(&self, request: &TxnRequest, limit: ReadLimit) -> bool {
         let budget = Budget::new(limit);
         self.measure(request, &budget).is_err() && budget.is_out_of_keys()
@@ -178,7 +175,6 @@ impl Reader {
     ///
     /// # Errors
     /// The backend fails.
-    #[doc(hidden)]
     pub fn record_len(&self, key: &[u8]) -> Result<usize, Error> {
         self.shared.read(&self.backend, |view, current, _| {
             let version = view.get(key, current)?;

@@ -57,7 +57,6 @@ pub struct Store {
 }
 
 /// A transaction that a [`WorkMeter`] has interrupted between two operations.
-#[doc(hidden)]
 pub struct PartialTxn {
     set: WriteSet,
     path: TxnPath,
@@ -135,7 +134,6 @@ impl Store {
     }
 
     /// Returns the changes of the newest write, unless it is published.
-    #[doc(hidden)]
     pub fn newest_events(&self) -> Option<&Arc<RevisionEvents>> {
         self.unpublished.last()
     }
@@ -165,7 +163,6 @@ impl Store {
     ///
     /// # Errors
     /// Also [`Error::Interrupted`]. Nothing has changed then.
-    #[doc(hidden)]
     pub fn put_metered(
         &mut self,
         txn: &mut ApplyTxn,
@@ -203,7 +200,6 @@ impl Store {
     ///
     /// # Errors
     /// Also [`Error::Interrupted`]. Nothing has changed then.
-    #[doc(hidden)]
     pub fn delete_range_metered(
         &mut self,
         txn: &mut ApplyTxn,
@@ -272,7 +268,6 @@ impl Store {
     ///
     /// # Panics
     /// Another write has come between.
-    #[doc(hidden)]
     pub fn txn_metered(
         &mut self,
         txn: &mut ApplyTxn,

@@ -107,7 +107,6 @@ pub fn txn(request: &TxnRequest, limits: &Limits) -> Result<(), Error> {
 ///
 /// # Errors
 /// Those of [`txn`] but the last.
-#[doc(hidden)]
 pub fn txn_unguarded(request: &TxnRequest, limits: &Limits) -> Result<(), Error> {
     check_ops(request, limits.txn_ops_max)?;
     // These checks come after the number of operations is checked, so that their work is limited.

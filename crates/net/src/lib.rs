@@ -35,13 +35,10 @@ mod tls_acceptor;
 // Public signatures contain types of this crate.
 pub use quorate_tls;
 
-#[doc(hidden)]
 pub use clock::{Clock, ms, unix_time_ms, unix_time_ns};
-#[doc(hidden)]
 pub use dial::{Dialer, connect};
 pub use incoming::Incoming;
 pub use listener::{ActiveListener, Listener, SocketOptions};
-#[doc(hidden)]
 pub use quorate_dns::SharedLookups;
 pub use runtime_thread::RuntimeThread;
 pub use socket::Socket;

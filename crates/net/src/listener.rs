@@ -17,7 +17,6 @@ const BACKLOG: i32 = 4096;
 
 /// Options of TCP listeners. `SO_REUSEADDR` is always set, as in Go.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SocketOptions {
     /// True if other processes may listen on the same port (`SO_REUSEPORT`).
     pub reuse_port: bool,

@@ -27,7 +27,6 @@ impl RuntimeThread {
     ///
     /// # Errors
     /// As [`RuntimeThread::start`].
-    #[doc(hidden)]
     pub fn start_with_stack(name: String, stack_bytes: usize) -> io::Result<Self> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let handle = runtime.handle().clone();

@@ -12,8 +12,10 @@ use crate::{ActiveListener, Listener, Socket, SocketOptions, Stream, TlsAcceptor
 fn tls(dir: &TempDir, unfinished_max: usize) -> (TlsAcceptor, ClientTls) {
     let (cert, key) = self_signed(dir.path(), &["localhost".into()], 1).unwrap();
     let mut server = TlsOptions::default();
-    let mut client = TlsOptions::default();
-    client.trusted_ca_file = Some(cert.clone());
+    let client = TlsOptions {
+        trusted_ca_file: Some(cert.clone()),
+        ..TlsOptions::default()
+    };
     server.cert_file = Some(cert);
     server.key_file = Some(key);
     let server = ServerTls::new(&server, &[]).unwrap();

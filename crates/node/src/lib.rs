@@ -39,7 +39,6 @@ pub(crate) use quorate_log as log;
 pub use data_dir::bootstrap::etcd_files::has_database;
 pub use data_dir::{bootstrap, recovery};
 pub use error::{ExitReason, Failure, StartError};
-#[doc(hidden)]
 pub use extras::insight::ActivityCall;
 pub use extras::insight::audit_writer::{AuditWriter, open_audit_log};
 pub use extras::root_user::RootUser;
@@ -47,17 +46,12 @@ pub use extras::shadow::Shadow;
 pub use extras::{MetricsSource, RunningExtras, check as check_extras};
 pub use healing::learners::CatchUp;
 pub use node::{Node, NodeEvent, Options};
-#[doc(hidden)]
-pub use peers::ask_waiting_member;
-pub use peers::{Capabilities, KnownVolumes, PeerAddresses, token_checksum};
-#[doc(hidden)]
+pub use peers::{Capabilities, KnownVolumes, PeerAddresses, ask_waiting_member, token_checksum};
 pub use report::turns::TurnLog;
 pub use start::checks::{check_names as check_data_dir_names, inspect as inspect_data_dir};
 pub use storage::defragment::{
     log_finished as log_defragment_finished, log_started as log_defragment_started,
 };
-#[doc(hidden)]
 pub use storage::disk_threads::CacheTrimmer;
-#[doc(hidden)]
 pub use storage::feed::{Feed, Feeds};
 pub use storage::restore::Restore;

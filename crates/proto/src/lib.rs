@@ -42,7 +42,6 @@ pub use bytes;
 pub use prost;
 
 pub use decode::{Decodable, DecodeError, TXN_STACK_BYTES, decode};
-#[doc(hidden)]
 pub use decoded_size::decoded_txn_bytes;
 pub use descriptor::{
     EnumDescriptor, EnumRef, FieldDescriptor, FieldType, MessageDescriptor, MessageRef,

@@ -129,8 +129,10 @@ async fn keep_secure(
     authority: Option<&Path>,
 ) -> Result<Vec<Endpoint>, String> {
     let tls = authority.map(|file| {
-        let mut options = TlsOptions::default();
-        options.trusted_ca_file = Some(file.to_owned());
+        let options = TlsOptions {
+            trusted_ca_file: Some(file.to_owned()),
+            ..TlsOptions::default()
+        };
         ClientTls::new(&options, &[]).map_err(|error| error.to_string())
     });
     let tls = tls.transpose()?;

@@ -13,7 +13,6 @@ pub type LeaderFuture<T> = Pin<Box<dyn Future<Output = Result<T, LeaderError>> +
 
 /// Reason for a missing response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum LeaderError {
     /// The lease or member does not exist.
     NotFound,

@@ -44,17 +44,13 @@ mod slow_call_log;
 // Public signatures use types of these crates.
 pub use {bytes, quorate_core, quorate_net, quorate_proto};
 
-#[doc(hidden)]
 pub use debug_vars::add_debug_vars;
 pub use leader_client::{LeaderClient, LeaderError, LeaderFuture, LeaderLink, LeaseTime};
 pub use member_metrics::member_source;
 pub use raft_client::Mailboxes;
-#[doc(hidden)]
-pub use service::{ConsoleOptions, Extras, InsightLink, InsightOptions, MemberError, ShadowLink};
 pub use service::{
-    DefragmentEvent, DefragmentLog, FollowerStats, ServiceOptions, Services, V2Options,
+    ConsoleOptions, DefragmentEvent, DefragmentLog, Extras, FollowerStats, InsightLink,
+    InsightOptions, MemberError, ServiceOptions, Services, ShadowLink, V2Options,
 };
-#[doc(hidden)]
 pub use shared_resources::ServiceThreads;
-#[doc(hidden)]
 pub use slow_call_log::report_record;

@@ -92,7 +92,6 @@ impl Mailboxes {
     }
 
     /// Limits the writes that wait for admission on all threads together.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_waiting_bytes_max(mut self, bytes: usize) -> Self {
         self.waiting_cost_max = Some(bytes as u64);
@@ -100,7 +99,6 @@ impl Mailboxes {
     }
 
     /// Sets whether writes pass admission. Without it, only the bounds of the raft loop's queues refuse them.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_admission(mut self, has_admission: bool) -> Self {
         self.has_admission = has_admission;
@@ -112,7 +110,6 @@ impl Mailboxes {
     /// # Errors
     ///
     /// If the system refuses a thread.
-    #[doc(hidden)]
     pub fn start_threads(
         &self,
         registry: &Registry,

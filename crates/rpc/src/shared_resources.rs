@@ -60,7 +60,6 @@ impl ResourceSlot {
 }
 
 /// Keeps the threads of a member's services, even while there are no services.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct ServiceThreads {
     _resources: Arc<SharedResources>,

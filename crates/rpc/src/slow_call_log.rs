@@ -7,10 +7,10 @@ use quorate_log::{Level, Record};
 
 use quorate_frontend::{HealthReport, Report};
 
-/// Returns the log line for a slow call, refused writes or a health check; `None` for any other report. Source: etcd
+/// Returns the log line for a slow call, refused writes or a health check. Source: etcd
 /// v3.7.1 server/etcdserver/txn/util.go, v3rpc/interceptor.go.
-pub fn report_record(report: Report) -> Option<Record> {
-    Some(match report {
+pub fn report_record(report: Report) -> Record {
+    match report {
         Report::SlowCall {
             took,
             remote,
@@ -69,8 +69,7 @@ pub fn report_record(report: Report) -> Option<Record> {
             record
         }
         Report::Health(report) => health_record(report),
-        _ => return None,
-    })
+    }
 }
 
 /// Formats a client's address as Go does: as IPv4 if it is one, even on an IPv6 socket, and as `@` for the client of a
@@ -177,7 +176,7 @@ mod tests {
             request: "key:\"k\"".to_owned(),
             is_routine: false,
         };
-        let record = report_record(call).unwrap();
+        let record = report_record(call);
         assert_eq!(
             (record.level(), record.message()),
             (Level::Warn, "request stats")
@@ -198,7 +197,7 @@ mod tests {
             error: None,
         };
         assert_eq!(
-            report_record(read).unwrap().fields_json(),
+            report_record(read).fields_json(),
             r#"{"took":"150ms","expected-duration":"100ms","prefix":"read-only range ","request":"key:\"k\"","response":"range_response_count:2 size:40"}"#
         );
     }
@@ -255,7 +254,7 @@ mod tests {
                 r#"{"path":"/livez","status-code":405}"#,
             ),
         ] {
-            let record = report_record(Report::Health(report)).unwrap();
+            let record = report_record(Report::Health(report));
             assert_eq!((record.level(), record.message()), (level, message));
             assert_eq!(record.fields_json(), fields);
         }

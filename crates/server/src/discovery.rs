@@ -33,6 +33,5 @@ pub(crate) fn find_initial_cluster(config: &mut Config) -> Result<(), String> {
              --discovery-token instead"
                 .to_owned(),
         ),
-        other => Err(format!("unknown discovery method: {other:?}")),
     }
 }

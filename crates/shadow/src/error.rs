@@ -2,7 +2,6 @@
 
 /// Failure of a read. The follower tries again.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The keys of the copy cannot be read.
     #[error("cannot read the shadow's data: {0}")]

@@ -29,7 +29,6 @@ impl Error {
     }
 
     /// Returns true if a certificate was rejected because no trusted authority has issued it. Others may trust its issuer.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_unknown_authority(&self) -> bool {
         self.is_unknown_authority

@@ -11,7 +11,6 @@ use crate::error::Error;
 ///
 /// Source: etcd v3.7.1 client/pkg/transport/listener.go `TLSInfo`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TlsOptions {
     /// Certificate chain of this side, in PEM (`cert-file`).
     pub cert_file: Option<PathBuf>,

@@ -20,7 +20,6 @@ use crate::verifier::Verifier;
 /// # Errors
 ///
 /// If a file cannot be used, or if the other member would reject a certificate.
-#[doc(hidden)]
 pub fn check_own_certificate(options: &TlsOptions, host: &str) -> Result<(), Error> {
     options.check()?;
     let authorities = AuthoritySource::new(options.trusted_ca_file.as_deref())?;
@@ -61,7 +60,6 @@ pub fn check_own_certificate(options: &TlsOptions, host: &str) -> Result<(), Err
 /// # Errors
 ///
 /// If a file cannot be used.
-#[doc(hidden)]
 pub fn own_common_name(cert_file: &Path, key_file: &Path) -> Result<String, Error> {
     Ok(own_chain(cert_file, key_file)?.swap_remove(0).common_name)
 }

@@ -39,7 +39,6 @@ pub type ServerStream<IO> = tokio_rustls::server::TlsStream<IO>;
 
 /// A connection that was not accepted, with the facts that etcd logs.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Rejection {
     /// Reason. [`go_error_text`](crate::go_error_text) has its text for the log.
     pub error: io::Error,
@@ -186,7 +185,6 @@ impl ServerTls {
     /// revocation list or a certificate.
     ///
     /// Differs from etcd, which checks only at the handshake.
-    #[doc(hidden)]
     pub fn revocation_of(
         &self,
         connection: &ServerConnection,

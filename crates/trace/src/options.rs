@@ -6,7 +6,6 @@ use crate::otlp::{KeyValue, Resource, Value};
 
 /// Options of the exporter.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Options {
     /// Address of the collector: `host:port`, `dns:///host:port`, `http://host:port`, `unix:path` or `unix:///path`.
     pub address: String,

@@ -7,7 +7,6 @@ const UNKNOWN_TOPIC: &str = "unknown topic";
 
 /// Error of a connection or of a request.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// A peer URL in the configuration is invalid.
     #[error("peer URL {url:?} {what}")]
@@ -70,7 +69,6 @@ pub enum Error {
 
 /// Reason why a member rejected a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum RejectReason {
     /// The member does not exist.
     MemberNotFound,
@@ -124,7 +122,6 @@ fn root_cause(error: &hyper::Error) -> String {
 
 impl Error {
     /// Returns true if a member does not know the topic of a request: it is etcd.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_unknown_topic(&self) -> bool {
         match self {
@@ -137,7 +134,6 @@ impl Error {
 
 impl RejectReason {
     /// Returns the reason for a request with a topic that this member does not know.
-    #[doc(hidden)]
     #[must_use]
     pub fn unknown_topic(topic: &str) -> Self {
         Self::Other(format!("{UNKNOWN_TOPIC} {topic:?}"))

@@ -150,9 +150,7 @@ pub use inbound::{Newcomer, serve_as_newcomer, serve_probes};
 pub use metrics::{Histogram, PeerMetrics};
 pub use outbound::PeerClient;
 pub use traits::{
-    BoxFuture, HashKv, OpenedSnapshot, Receiver, Service, SnapshotFile, SnapshotFormat,
-    SnapshotStore, TimeToLive, Versions,
+    BoxFuture, HashKv, OpenSnapshot, OpenedSnapshot, Receiver, Service, SnapshotFile,
+    SnapshotFormat, SnapshotStore, TimeToLive, Versions, WantedData,
 };
-#[doc(hidden)]
-pub use traits::{OpenSnapshot, WantedData};
 pub use transport::{Parts, Transport};

@@ -48,7 +48,6 @@ impl Histogram {
     }
 
     /// Returns the histogram for a scrape.
-    #[doc(hidden)]
     pub fn snapshot(&self) -> HistogramSnapshot {
         let (bounds, counts) = self.buckets.iter().copied().unzip();
         HistogramSnapshot {

@@ -151,7 +151,6 @@ impl fmt::Display for SnapshotFormat {
 }
 
 /// Data that the receiver of an outgoing snapshot takes.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WantedData {
     /// Rows, or an image. The receiver is a Quorate member, and its last snapshot did not fail.
@@ -164,7 +163,6 @@ pub enum WantedData {
 
 /// Opens the data of one outgoing snapshot. It runs on a separate thread, which also reads the data. An error is reported as a failed
 /// snapshot.
-#[doc(hidden)]
 pub type OpenSnapshot = Box<dyn FnOnce(WantedData) -> io::Result<OpenedSnapshot> + Send>;
 
 /// Snapshot that is ready to be read.
@@ -213,7 +211,6 @@ pub trait SnapshotFile: Send {
     /// # Errors
     ///
     /// Same as [`Self::keep`].
-    #[doc(hidden)]
     fn deliver(self: Box<Self>, message: Message, receiver: &dyn Receiver) -> io::Result<()> {
         let path = self.keep(message.snapshot_index())?;
         receiver.snapshot(message, path);

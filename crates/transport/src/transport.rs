@@ -2,7 +2,6 @@
 mod requests;
 
 use std::collections::btree_map::Entry;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
@@ -10,7 +9,7 @@ use std::time::Instant;
 use quorate_net::Listener;
 use quorate_proto::MemberId;
 use quorate_proto::raftpb::{Message, MessageType};
-use quorate_threads::{STACK_BYTES, ThreadPool};
+use quorate_threads::ThreadPool;
 use quorate_tls::ClientTls;
 use tokio::runtime::Handle;
 
@@ -78,7 +77,6 @@ impl Transport {
     }
 
     /// Lets these runtimes write the streams of entries that peers open from now on. They must end before that of the transport.
-    #[doc(hidden)]
     pub fn set_stream_threads(&self, threads: Vec<Handle>) {
         *self.shared.stream_threads.lock() = threads;
     }
@@ -90,7 +88,6 @@ impl Transport {
     }
 
     /// Lowers the limits of the messages that are queued for each stream, and of all incomplete requests, to `bytes`.
-    #[doc(hidden)]
     pub fn limit_queued_bytes(&self, bytes: usize) {
         self.shared
             .queued_bytes_max
@@ -113,7 +110,6 @@ impl Transport {
     }
 
     /// Sends a `MsgSnap` with the data that `open` returns. [`Transport::send`] reports such a message as a failed snapshot.
-    #[doc(hidden)]
     pub fn send_snapshot(&self, message: Message, open: OpenSnapshot) {
         let to = MemberId(message.to());
         let peer = self.shared.peers.read().get(&to).cloned();
@@ -234,21 +230,18 @@ impl Transport {
     }
 
     /// Returns the cause of the last failed connection to the peer.
-    #[doc(hidden)]
     #[must_use]
     pub fn last_error(&self, id: MemberId) -> Option<String> {
         self.shared.peers.read().get(&id)?.state.last_error()
     }
 
     /// Returns the time at which a member of another cluster last called this one, or responded at the address of a peer.
-    #[doc(hidden)]
     #[must_use]
     pub fn met_other_cluster(&self) -> Option<Instant> {
         *self.shared.met_other_cluster.lock()
     }
 
     /// Returns true if this member reaches a peer that has not reached it at its peer URLs.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_one_way(&self, id: MemberId) -> bool {
         self.shared

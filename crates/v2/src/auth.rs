@@ -38,7 +38,6 @@ struct UserWithRoles {
 
 /// Response to a request to `/v2/auth`, and the transaction that must succeed first. If it fails, plan the request again.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct AuthPlan {
     /// The transaction; `None` for a read.
     pub txn: Option<TxnRequest>,

@@ -18,7 +18,6 @@ use crate::{Error, KeyPath, Layout, MemoryTree, Node, Role, User};
 /// a response. The list is flat, with one node on each line. A key or a value that is not UTF-8 also has its bytes in
 /// `keyBase64` or `valueBase64`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Dump {
     /// Index of the tree.
     pub index: u64,

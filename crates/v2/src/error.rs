@@ -6,7 +6,6 @@ use quorate_go_std::json::push_string;
 ///
 /// Source: etcd v3.4.16 etcdserver/api/v2error/error.go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ErrorCode {
     /// The node or one of its ancestors is missing.
     KeyNotFound = 100,
@@ -72,7 +71,6 @@ impl ErrorCode {
 
 /// Error of a v2 request.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// Error of `/v2/keys`.
     #[error("{} ({})", .code.status_and_message().1, String::from_utf8_lossy(.cause))]

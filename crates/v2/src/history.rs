@@ -125,7 +125,6 @@ impl<'a> HistorySearch<'a> {
 }
 
 /// State of a [`HistorySearch`] that can move to another thread. A step leaves it unchanged, so it can be repeated.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct SearchState {
     past: Option<Past>,
@@ -236,7 +235,6 @@ impl Past {
 ///
 /// # Errors
 /// The store fails.
-#[doc(hidden)]
 pub fn read_revisions(
     reader: &Reader,
     from: i64,

@@ -33,7 +33,6 @@ pub enum WatchOutput {
 }
 
 /// Event whose nodes a memory-only reader cannot read.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct UnreadEvent(Arc<Change>);
 
@@ -151,19 +150,16 @@ impl WatchHub {
     }
 
     /// Returns the revision up to which the hub has read the store, or `None` if no watcher takes more changes.
-    #[doc(hidden)]
     pub fn cursor(&self) -> Option<i64> {
         (!self.by_path.is_empty()).then_some(self.revision)
     }
 
     /// Skips the revisions up to `revision`, which must not change a key of the [`Layout`].
-    #[doc(hidden)]
     pub fn skip_to(&mut self, revision: i64) {
         self.revision = self.revision.max(revision);
     }
 
     /// Returns the revisions that the hub needs next.
-    #[doc(hidden)]
     pub fn unread_revisions(&self, reader: &Reader) -> Option<Range<i64>> {
         let unread = self.revision + 1..reader.event_log().last_revision() + 1;
         (!self.by_path.is_empty() && !unread.is_empty()).then_some(unread)
@@ -173,7 +169,6 @@ impl WatchHub {
     /// file. The range is that from [`WatchHub::unread_revisions`], and `read` has a batch of its first revisions.
     ///
     /// Returns true if more revisions remain. Closes all watchers if `read` has failed or contains an import.
-    #[doc(hidden)]
     pub fn advance_with(
         &mut self,
         layout: &Layout,
@@ -221,7 +216,6 @@ impl WatchHub {
     ///
     /// # Errors
     /// The next event needs the file. The caller must read and send it.
-    #[doc(hidden)]
     pub fn try_take(
         &mut self,
         now_ns: i64,
@@ -363,7 +357,6 @@ impl WatchHub {
 
     /// Caches the JSON line of an event, and returns the copy that all watchers share. Evicts the oldest events if the
     /// cache is full.
-    #[doc(hidden)]
     pub fn share(&mut self, UnreadEvent(change): &UnreadEvent, line: Bytes) -> Bytes {
         let key = (change.revision, change.path.clone());
         if let Some(line) = self.encoded.get(&key) {

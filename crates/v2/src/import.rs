@@ -19,7 +19,6 @@ const TXN_BYTES_MAX: usize = 512 * 1024;
 ///
 /// The v2 API serves no request from the first transaction to the last. An import that was interrupted can be repeated.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Import {
     /// Begins the import. It does not succeed if there are nodes, users or roles.
     pub begin: TxnRequest,

@@ -73,12 +73,8 @@ pub use dump::Dump;
 pub use error::{Error, ErrorCode};
 pub use expiry::ExpiryQueue;
 pub use form::{is_form, unescape_path};
-pub use history::{HISTORY_CHANGES_MAX, HistorySearch};
-#[doc(hidden)]
-pub use history::{SearchState, read_revisions};
-#[doc(hidden)]
-pub use hub::UnreadEvent;
-pub use hub::{WatchHub, WatchOutput, WatcherId};
+pub use history::{HISTORY_CHANGES_MAX, HistorySearch, SearchState, read_revisions};
+pub use hub::{UnreadEvent, WatchHub, WatchOutput, WatcherId};
 pub use import::Import;
 pub use layout::{Layout, PREFIX_DEFAULT};
 pub use memory_tree::MemoryTree;

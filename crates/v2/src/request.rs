@@ -8,7 +8,6 @@ pub(crate) const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
 /// Request to `/v2/keys`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct KeyRequest {
     /// Its operation.
     pub call: Call,

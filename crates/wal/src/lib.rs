@@ -129,14 +129,9 @@ pub use quorate_disk;
 
 pub use error::{Corruption, Error};
 pub use options::Options;
-#[doc(hidden)]
-#[doc(hidden)]
-pub use reader::StoredRecord;
-pub use reader::{LastCommitted, LogReader};
-#[doc(hidden)]
+pub use reader::{LastCommitted, LogReader, StoredRecord};
 pub use salvage::SalvagedLog;
 pub use segment::{PrepareJob, PrepareStep, PreparedSegment};
-#[doc(hidden)]
 pub use segment_header::MAGIC as SEGMENT_MAGIC;
 pub use types::{Batch, Entry, HardState, Identity, Recovered, SnapshotMark, Synced, TornTail};
 pub use wal::Wal;

@@ -105,7 +105,6 @@ impl LogReader {
     ///
     /// # Errors
     /// The directory cannot be listed.
-    #[doc(hidden)]
     pub fn scrub(
         &self,
         synced: u64,

@@ -27,7 +27,6 @@ use std::path::Path;
 const CORRECTABLE_BYTES_MAX: usize = 11_450;
 
 /// Content of a log that may be damaged.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct SalvagedLog {
     /// Owner of the log; `None` if it is neither given nor readable.

@@ -263,7 +263,6 @@ impl Wal {
     }
 
     /// Makes the next append begin a new segment, so that the open one can be released.
-    #[doc(hidden)]
     pub fn cut(&mut self) {
         self.active.capacity = self.active.position;
     }
@@ -286,7 +285,6 @@ impl Wal {
     ///
     /// # Errors
     /// Same as [`Wal::release_to`].
-    #[doc(hidden)]
     pub fn release_to_with(
         &mut self,
         index: u64,
@@ -346,7 +344,6 @@ impl Wal {
     }
 
     /// Returns the paths of the segments before the open one.
-    #[doc(hidden)]
     pub fn closed_segments(&self) -> impl Iterator<Item = &Path> {
         self.closed.iter().map(|segment| segment.path.as_path())
     }

@@ -54,8 +54,10 @@ impl Host {
                     .unwrap_or_else(Step::Wait))
             }
             Step::Convert => self.state.convert(&mut dir, |_| {
-                let mut options = quorate_etcd_data::Options::default();
-                options.wal = self.machine.limits.wal_options();
+                let options = quorate_etcd_data::Options {
+                    wal: self.machine.limits.wal_options(),
+                    ..quorate_etcd_data::Options::default()
+                };
                 let disk = Arc::new(disk) as Arc<dyn Disk>;
                 let dirs = Directories::new(Path::new(DATA_DIR), None);
                 let taken = take_over(&disk, &dirs, &options, &mut |_| {});

@@ -27,7 +27,6 @@ use std::sync::Arc;
 /// Most attempts of a read that fails because others meet damage.
 const READ_ATTEMPTS_MAX: usize = 4;
 
-#[doc(hidden)]
 impl Backend {
     /// Returns the stored values that reads have found damaged, also before the file was opened.
     #[must_use]

@@ -198,7 +198,6 @@ impl DefragmentJob {
     }
 
     /// Returns the result as soon as the copy has replaced the file. Further steps only free the space of the old one.
-    #[doc(hidden)]
     #[must_use]
     pub fn early_result(&self) -> Option<DefragmentResult> {
         self.replaced.as_ref().map(|_| DefragmentResult {
@@ -209,7 +208,6 @@ impl DefragmentJob {
     }
 
     /// Returns the shortest pause before the next step that does not delay the writes to other files.
-    #[doc(hidden)]
     #[must_use]
     pub fn pause_min(&self) -> std::time::Duration {
         self.replaced

@@ -27,7 +27,6 @@ impl FileAccess {
 
 impl Backend {
     /// Returns a handle whose reads fail with [`Error::WouldBlock`] if they need the disk. It cannot begin a read transaction.
-    #[doc(hidden)]
     #[must_use]
     pub fn memory_only(&self) -> Backend {
         Backend {
@@ -51,13 +50,11 @@ thread_local! {
 }
 
 /// Makes each later read of a database file that may wait on this thread fail a debug assertion.
-#[doc(hidden)]
 pub fn forbid_file_reads() {
     MAY_BLOCK.set(false);
 }
 
 /// Runs a rare, small read that cannot be moved to another thread, although [`forbid_file_reads`] was called on this one.
-#[doc(hidden)]
 pub fn permit_file_read<T>(read: impl FnOnce() -> T) -> T {
     let before = MAY_BLOCK.replace(true);
     let result = read();

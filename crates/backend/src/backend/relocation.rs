@@ -36,7 +36,6 @@ const STEP_SHARE_BYTES_MIN: usize = 16 * CHUNK_BYTES;
 const GROWTH_DIVISOR: u64 = 4;
 
 /// A relocation in small steps. Reads, flushes and other writes may run between them, and the job may be dropped at any time.
-#[doc(hidden)]
 pub struct RelocationJob {
     backend: Backend,
     /// The file to which the numbers of the chunks belong.
@@ -71,7 +70,6 @@ struct Batch {
 impl Backend {
     /// Creates the job that should follow a deletion of rows. After it, the unused space in chunks is at most a quarter of the
     /// size in use, plus 1 MiB.
-    #[doc(hidden)]
     #[must_use]
     pub fn relocate(&self) -> RelocationJob {
         RelocationJob {

@@ -10,7 +10,6 @@ use std::sync::Arc;
 /// Most attempts on a full disk. Each has the space that the one before has freed.
 const ATTEMPTS_MAX: usize = 8;
 
-#[doc(hidden)]
 impl Backend {
     /// Closes the backend, and shrinks its file in place. Batches that are not flushed are discarded. If the disk is
     /// too full even for that, punches holes for the free pages and tries again.

@@ -5,7 +5,6 @@ use crate::thresholds::Thresholds;
 
 impl Backend {
     /// Sets the thresholds of later reads, writes and memtables.
-    #[doc(hidden)]
     pub fn set_thresholds(&self, thresholds: Thresholds) {
         let writer = self.shared.writer.lock();
         writer.file.pages().set_thresholds(thresholds);

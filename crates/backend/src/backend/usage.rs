@@ -16,7 +16,6 @@ const WORTHWHILE_FACTOR: u64 = 4;
 impl Backend {
     /// Returns the size of the changes that a commit should have, if it can wait for them. Each commit also writes a map of the whole
     /// file, so work in smaller steps would grow with the square of the size.
-    #[doc(hidden)]
     #[must_use]
     pub fn worthwhile_commit_bytes(&self) -> u64 {
         let view = self.shared.view.read();
@@ -24,27 +23,23 @@ impl Backend {
     }
 
     /// Returns the running passes over this database.
-    #[doc(hidden)]
     #[must_use]
     pub fn passes(&self) -> &crate::Passes {
         &self.shared.passes
     }
 
     /// Returns the memory of the cache of values and tree nodes.
-    #[doc(hidden)]
     #[must_use]
     pub fn cache_bytes(&self) -> u64 {
         self.node_cache().bytes()
     }
 
     /// Replaces [`Options::value_cache_bytes`](crate::Options::value_cache_bytes), and shrinks that cache if it is larger.
-    #[doc(hidden)]
     pub fn set_cache_capacity(&self, bytes: u64) {
         self.node_cache().set_capacity(bytes);
     }
 
     /// Drops the part of that cache that was not used since the last call.
-    #[doc(hidden)]
     pub fn trim_cache(&self) {
         self.node_cache().drop_unused();
     }
@@ -57,7 +52,6 @@ impl Backend {
     ///
     /// # Errors
     /// The file cannot be read.
-    #[doc(hidden)]
     pub fn stored_revisions(&self) -> Result<u64, Error> {
         self.access.check()?;
         self.snapshot().revision_count()

@@ -22,7 +22,6 @@ struct Age {
 ///
 /// # Panics
 /// The rows are of no single age, a loss is not reported, or any code panicked. In each case the target has found a bug.
-#[doc(hidden)]
 pub fn spliced_file(seed: u64) {
     let mut random = Random(seed.wrapping_mul(2).wrapping_add(1));
     let ages = grow(&SimDisk::new(seed), &mut random).expect("a sound disk");

@@ -12,7 +12,6 @@ use std::io;
 use std::ops::Range;
 
 /// Result of one step of a scrub.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct ScrubStep {
     /// Position of the next step; `None` at the end of the file.

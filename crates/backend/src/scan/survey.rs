@@ -17,7 +17,6 @@ use std::collections::BTreeMap;
 const LOSSLESS_REMEDY: &str = "`quoratectl data salvage` repairs this without loss";
 
 /// Damage that a [`Backend`](crate::Backend) would meet, even if a [`Scanner`] recovers from it.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Finding {
     /// Position, description and remedy.

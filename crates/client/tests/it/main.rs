@@ -15,16 +15,19 @@ use tokio::time::Instant;
 /// Creates an authority and a certificate for `localhost`. Returns settings that use both.
 fn certificates(dir: &Path) -> Security {
     let files = Authority::create(dir).unwrap().issue("leaf").unwrap();
-    let mut security = Security::default();
-    security.cacert = Some(files.authority);
-    security.cert = Some(files.own.cert);
-    security.key = Some(files.own.key);
-    security
+    Security {
+        cacert: Some(files.authority),
+        cert: Some(files.own.cert),
+        key: Some(files.own.key),
+        ..Security::default()
+    }
 }
 
 fn server_tls(security: &Security) -> Option<ServerTls> {
-    let mut options = TlsOptions::default();
-    options.cert_file = Some(security.cert.clone()?);
+    let mut options = TlsOptions {
+        cert_file: Some(security.cert.clone()?),
+        ..TlsOptions::default()
+    };
     options.key_file.clone_from(&security.key);
     options.trusted_ca_file.clone_from(&security.cacert);
     Some(ServerTls::new(&options, &[b"h2"]).unwrap())

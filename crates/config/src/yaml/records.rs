@@ -13,7 +13,6 @@ type Record = Vec<(u64, String, String)>;
 ///
 /// # Errors
 /// The line and the cause, if the file has another form.
-#[doc(hidden)]
 pub fn read_records(bytes: &[u8], key: &str) -> Result<Vec<Record>, String> {
     let parsed = Document::parse(&decode(bytes)?);
     let document = parsed.map_err(|error| format!("line {}: {}", error.line, error.problem))?;

@@ -163,7 +163,6 @@ impl Timekeeper {
 
     /// Records that the member may have lacked entries since `since_ms`, on the monotonic clock. Call it before these
     /// entries are observed.
-    #[doc(hidden)]
     pub fn handle_missed_entries(&mut self, since_ms: u64) {
         self.complete_ms = self.complete_ms.min(since_ms);
     }

@@ -16,7 +16,6 @@ use crate::stores::CHECKED_KEY_WORK;
 use crate::{Request, Stores};
 
 /// Work to run on another thread. Pass its result to [`Member::handle_long_write`](crate::Member::handle_long_write).
-#[doc(hidden)]
 pub struct LongWriteJob(Step);
 
 enum Step {
@@ -33,7 +32,6 @@ struct Writer {
 }
 
 /// Result of a [`LongWriteJob`]. Readers see nothing of it yet.
-#[doc(hidden)]
 #[derive(Default)]
 pub struct LongWriteResult {
     /// Progress of the next entry; `None` after a pause between two entries.
@@ -112,7 +110,7 @@ impl LongWrite {
     fn check(mut self, auth: &AuthReader) -> LongWriteResult {
         let keys_of = |id| self.leases.get(&id).into_iter().flat_map(KeySnapshot::iter);
         let operation = self.request.operation();
-        let permission = auth.authorize(&self.identity, Stage::Apply, &operation, keys_of);
+        let permission = auth.authorize_borrowed(&self.identity, Stage::Apply, &operation, keys_of);
         self.progress.permission = Some(permission);
         let key_count: usize = self.leases.values().map(KeySnapshot::key_count).sum();
         LongWriteResult {

@@ -163,13 +163,11 @@ impl<T> Admission<T> {
     }
 
     /// Returns the cost of the waiting calls.
-    #[doc(hidden)]
     pub fn waiting_cost(&self) -> u64 {
         self.waiting_cost
     }
 
     /// Sets the cost of the calls that wait in other queues. It counts towards [`AdmissionLimits::backlog_max`] too.
-    #[doc(hidden)]
     pub fn set_others_cost(&mut self, cost: u64) {
         self.others_cost = cost;
     }

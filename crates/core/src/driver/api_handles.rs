@@ -14,7 +14,6 @@ pub trait RequestQueue: Send + Sync {
 
     /// Submits as `submit` does, together with the author of each proposal, in the order of the proposals. Empties
     /// `authors`. This default discards the authors.
-    #[doc(hidden)]
     fn submit_with_authors(
         &self,
         submissions: &mut Vec<Submission>,

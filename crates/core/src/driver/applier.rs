@@ -93,7 +93,6 @@ impl Applier {
     ///
     /// # Errors
     /// Those of [`Self::apply`].
-    #[doc(hidden)]
     pub fn revision_after(mut self, entries: &[CommittedEntry]) -> Result<i64, ApplyError> {
         check_order(self.applied(), entries)?;
         self.poison_on_error(|applier| applier.apply_batch(0, entries))?;
@@ -105,7 +104,6 @@ impl Applier {
     ///
     /// # Errors
     /// Those of [`Self::apply`].
-    #[doc(hidden)]
     pub fn apply_request(&mut self, request: &Request) -> Result<LastResult, ApplyError> {
         let applied = self.applied();
         let root = self.stores.auth.reader().root_identity();

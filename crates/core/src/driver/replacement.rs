@@ -2,11 +2,13 @@
 use quorate_proto::etcdserverpb as pb;
 
 /// Step of a replacement.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplacementStep {
+    /// Add the new member as a learner.
     Add,
+    /// Make it a voter.
     Promote,
+    /// Remove the old member.
     Remove,
 }
 
@@ -15,7 +17,6 @@ pub enum ReplacementStep {
 ///
 /// A running voter stays until its successor is promoted. A dead voter is removed first, because adding its successor
 /// would raise the quorum while it cannot vote.
-#[doc(hidden)]
 #[must_use]
 pub fn replacement_steps(
     old: Option<&pb::Member>,

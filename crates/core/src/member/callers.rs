@@ -30,7 +30,6 @@ impl Member {
     }
 
     /// Returns the number of unfinished list jobs, which [`Self::pending_counts`] lacks.
-    #[doc(hidden)]
     pub fn pending_lists(&self) -> usize {
         self.leases.pending_lists()
     }

@@ -6,7 +6,6 @@ use crate::CommittedEntry;
 use crate::feed::{FeedError, FeedId, FeedReply, Location, Subscriptions};
 use crate::raft_conversion::wal_entry_from_raft;
 
-#[doc(hidden)]
 impl Member {
     /// Opens a feed, and keeps the write-ahead log from the entry `first` on for it.
     ///

@@ -32,20 +32,17 @@ impl Member {
     }
 
     /// Returns the lineage with all its branches, unless the member does not keep one.
-    #[doc(hidden)]
     pub fn lineage(&self) -> Option<&Lineage> {
         self.guard.lineage()
     }
 
     /// Returns the lineage summary with which this member responds to a request that has the summary `asker`.
-    #[doc(hidden)]
     pub fn history_summary_for(&self, asker: Option<&LineageSummary>) -> LineageSummary {
         self.guard
             .history_summary_for(&self.cx, self.guard_view(), asker)
     }
 
     /// Returns the lineage summary with which this member asks the peer `id` for its own.
-    #[doc(hidden)]
     pub fn introduction_to(&self, id: MemberId) -> LineageSummary {
         self.guard.introduction_to(&self.cx, self.guard_view(), id)
     }
@@ -61,14 +58,12 @@ impl Member {
 
     /// Handles a peer's claim that this member was removed. If it is believed, [`Output::is_rejected`](crate::Output::is_rejected)
     /// follows. The peer repeats the claim.
-    #[doc(hidden)]
     pub fn handle_rejection(&mut self, from: MemberId) {
         self.guard
             .handle_rejection(&mut self.cx, &self.stores.cluster, from);
     }
 }
 
-#[doc(hidden)]
 impl Member {
     /// Handles the result of a request for the lineage summary of a peer in [`Output::introductions`](crate::Output::introductions). Without a
     /// usable response, the peer is asked again later; one with another lineage no longer counts as having a leader.

@@ -17,7 +17,6 @@ impl Member {
 
     /// Handles the result of a job: applies the entry of a long write, and then the entries that have waited for it.
     /// The result of a pause has no progress, and only lets applying continue.
-    #[doc(hidden)]
     pub fn handle_long_write(&mut self, result: LongWriteResult) {
         if self.cx.has_failed() {
             return;
@@ -45,7 +44,6 @@ impl Member {
 
     /// Sends the entries that a [`LogReadJob`] has read. If it has failed, gives up the retained entries, so that the follower gets a
     /// snapshot.
-    #[doc(hidden)]
     pub fn handle_log_read(&mut self, read: LogRead) {
         let follower = self.node.store_read_entries(read);
         if !self.cx.has_failed() && !self.guard.is_suspended() {

@@ -37,13 +37,11 @@ impl Member {
     }
 
     /// Sets the priority of this member, and those that other members have told.
-    #[doc(hidden)]
     pub fn set_leader_priorities(&mut self, own: i64, others: BTreeMap<MemberId, i64>) {
         self.transfers.set_leader_priorities(own, others);
     }
 
     /// Returns what this member knows of the entries that its cluster has committed.
-    #[doc(hidden)]
     pub fn contact(&self) -> Contact {
         self.elections.contact(&self.cx, &self.node)
     }

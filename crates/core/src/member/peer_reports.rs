@@ -26,7 +26,6 @@ impl Member {
     /// Handles the report that a member's process has ended: its connections are closed, and all its ports refuse new
     /// ones. If that member is this follower's leader and pre-votes are enabled, notes the requests that were lost with
     /// it and begins an early election.
-    #[doc(hidden)]
     pub fn handle_peer_gone(&mut self, id: MemberId) {
         // Without pre-votes, one wrong report would unseat the leader.
         let is_active = !self.cx.has_failed() && !self.guard.is_suspended();
@@ -57,13 +56,11 @@ impl Member {
     }
 
     /// Sets the other members that are known to take proposals with a term.
-    #[doc(hidden)]
     pub fn set_binding_peers(&mut self, peers: BTreeSet<MemberId>) {
         self.proposals.set_binding_peers(peers);
     }
 
     /// Stores the conditions of the members that [`Self::take_quota_request`] has named.
-    #[doc(hidden)]
     pub fn handle_member_conditions(&mut self, reports: Vec<(MemberId, Option<Condition>)>) {
         self.peers.handle_member_conditions(&self.cx, reports);
     }
@@ -72,7 +69,6 @@ impl Member {
     /// member leads others and a request is due. `is_quorate` says whether a member runs Quorate, since etcd cannot
     /// respond. Call it after a tick, and pass the responses to [`Self::handle_member_quotas`] and
     /// `handle_member_conditions`.
-    #[doc(hidden)]
     pub fn take_quota_request(
         &mut self,
         is_quorate: impl Fn(MemberId) -> bool,

@@ -18,7 +18,6 @@ impl Member {
     }
 
     /// Makes a snapshot due at the applied index, so that the log's closed segments are released. They are not kept for followers.
-    #[doc(hidden)]
     pub fn force_snapshot(&mut self) {
         self.storage
             .force_snapshot_at(self.applying.applied().index);
@@ -44,7 +43,6 @@ impl Member {
 
     /// Handles the `MsgSnap` of a received snapshot. `key_index` was built while its rows arrived. It is kept for the
     /// installation if raft accepts the snapshot, and dropped otherwise.
-    #[doc(hidden)]
     pub fn handle_snapshot_received(
         &mut self,
         message: raftpb::Message,

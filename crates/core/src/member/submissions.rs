@@ -102,7 +102,6 @@ impl Member {
     }
 
     /// Announces the authors of proposals in the next batch of submissions, in the same order.
-    #[doc(hidden)]
     pub fn announce_authors(&mut self, authors: &mut Vec<(Token, Author)>) {
         self.proposals.announce_authors(authors);
     }

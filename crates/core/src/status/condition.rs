@@ -6,7 +6,6 @@ use quorate_proto::MemberId;
 use super::MemberStatus;
 use crate::condition::{Condition, IgnoredPeer, LeaderReport};
 
-#[doc(hidden)]
 impl MemberStatus {
     /// Sets the free space of the disk in bytes. Without a call it is unlimited.
     pub fn set_disk_room(&self, bytes: u64) {

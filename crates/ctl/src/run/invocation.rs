@@ -218,12 +218,14 @@ impl Invocation {
             ))),
             file => Ok(file),
         };
-        let mut security = Security::default();
-        security.cert = file("cert")?;
-        security.key = file("key")?;
-        security.cacert = file("cacert")?;
-        security.insecure_transport = self.flags.bool("insecure-transport");
-        security.insecure_skip_tls_verify = self.flags.bool("insecure-skip-tls-verify");
+        let mut security = Security {
+            cert: file("cert")?,
+            key: file("key")?,
+            cacert: file("cacert")?,
+            insecure_transport: self.flags.bool("insecure-transport"),
+            insecure_skip_tls_verify: self.flags.bool("insecure-skip-tls-verify"),
+            ..Security::default()
+        };
         // A forged SRV record can name any host with a valid certificate. So the certificate must name the domain itself.
         let domain = self.flags.string("discovery-srv");
         if !self.flags.bool("insecure-discovery") && !domain.is_empty() {

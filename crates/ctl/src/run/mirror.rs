@@ -81,11 +81,13 @@ pub(super) async fn make_mirror(invocation: Invocation) -> Outcome {
 
 /// Creates the client for the destination cluster, from the argument and the `--dest-*` flags.
 async fn destination(ctx: &Connected) -> Outcome<Client> {
-    let mut security = Security::default();
-    security.cert = file_flag(&ctx.flags, "dest-cert");
-    security.key = file_flag(&ctx.flags, "dest-key");
-    security.cacert = file_flag(&ctx.flags, "dest-cacert");
-    security.insecure_transport = ctx.flags.bool("dest-insecure-transport");
+    let security = Security {
+        cert: file_flag(&ctx.flags, "dest-cert"),
+        key: file_flag(&ctx.flags, "dest-key"),
+        cacert: file_flag(&ctx.flags, "dest-cacert"),
+        insecure_transport: ctx.flags.bool("dest-insecure-transport"),
+        ..Security::default()
+    };
     let mut settings = ctx.settings.clone();
     settings.endpoints = vec![strip_credentials(&ctx.text(0))];
     settings.credentials = password_credentials(

@@ -73,9 +73,11 @@ fn member_of_etcd_finds_the_same_cluster() {
         .map(Result::unwrap);
     log.find(|line| line.contains("waiting for peers from discovery service"))
         .unwrap();
-    let mut options = ServiceOptions::default();
-    options.endpoints = urls[..1].to_vec();
-    options.token = "t".into();
+    let options = ServiceOptions {
+        endpoints: urls[..1].to_vec(),
+        token: "t".into(),
+        ..ServiceOptions::default()
+    };
     let own = format!("quorate=http://{}", own.local_addr().unwrap());
     let cluster = join_cluster(&options, 0xb, &own).unwrap();
     assert_eq!(cluster, format!("etcd={},{own}", urls[3]));

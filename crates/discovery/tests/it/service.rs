@@ -26,11 +26,13 @@ fn with_size(size: &str, members: &[&str]) -> State {
 
 async fn service(state: State) -> (ServiceOptions, Arc<Mutex<State>>) {
     let state = Arc::new(Mutex::new(state));
-    let mut options = ServiceOptions::default();
-    options.endpoints = vec![start(state.clone()).await];
-    options.token = "t".into();
-    options.dial_timeout = Duration::from_secs(30);
-    options.first_backoff = Duration::from_millis(1);
+    let options = ServiceOptions {
+        endpoints: vec![start(state.clone()).await],
+        token: "t".into(),
+        dial_timeout: Duration::from_secs(30),
+        first_backoff: Duration::from_millis(1),
+        ..ServiceOptions::default()
+    };
     (options, state)
 }
 

@@ -14,11 +14,13 @@ const ZONE: &str = "a.test A 127.0.0.1
     _etcd-server-blue._tcp.test SRV 1 0 2 b.test";
 
 async fn cluster(own_url: &str, change: fn(&mut SrvOptions)) -> Result<SrvCluster, Error> {
-    let mut options = SrvOptions::default();
-    options.resolver = Resolver::new(MockServer::parse(ZONE).unwrap().start().await.unwrap(), "");
-    options.domain = "test".into();
-    options.name = "own".into();
-    options.advertise_peer_urls = vec![Url::parse(own_url).unwrap()];
+    let mut options = SrvOptions {
+        resolver: Resolver::new(MockServer::parse(ZONE).unwrap().start().await.unwrap(), ""),
+        domain: "test".into(),
+        name: "own".into(),
+        advertise_peer_urls: vec![Url::parse(own_url).unwrap()],
+        ..SrvOptions::default()
+    };
     change(&mut options);
     tokio::task::spawn_blocking(move || srv_cluster(&options))
         .await

@@ -38,13 +38,11 @@ impl SimDisk {
     }
 
     /// Empties the page cache, so that [`File::read_cached_at`] fails until the bytes are read again.
-    #[doc(hidden)]
     pub fn drop_page_cache(&self) {
         self.state.lock().tree.drop_page_cache();
     }
 
     /// Blocks every operation until the result is dropped.
-    #[doc(hidden)]
     #[must_use]
     pub fn hang(&self) -> impl Sized {
         self.state.lock()
@@ -85,19 +83,16 @@ impl SimDisk {
     }
 
     /// Sets the effect of the renames, removals and directory syncs that fail from now on.
-    #[doc(hidden)]
     pub fn set_failure_effect(&self, effect: FailureEffect) {
         self.state.lock().failure_effect = effect;
     }
 
     /// Makes each rename over an open file remove that file and fail, as on SMB. This outlasts a crash.
-    #[doc(hidden)]
     pub fn refuse_to_replace_open_files(&self) {
         self.state.lock().replaces_open_files = false;
     }
 
     /// Lets this number of reads succeed, and refuses all further ones with `EACCES`. `None` ends that.
-    #[doc(hidden)]
     pub fn refuse_reads_after(&self, reads: Option<u64>) {
         self.state.lock().reads_until_refusal = reads;
     }

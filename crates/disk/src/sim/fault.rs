@@ -97,7 +97,6 @@ impl Fault {
 }
 
 /// Effect that a rename, a removal or a directory sync has although [`Fault::Fail`] hits it.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum FailureEffect {
     /// Nothing changes.

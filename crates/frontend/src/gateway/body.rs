@@ -115,6 +115,7 @@ pub enum HttpBody {
 }
 
 impl HttpBody {
+    /// Creates a body whose bytes are all known.
     pub fn full(bytes: impl Into<Bytes>) -> Self {
         Self::Full(Full::new(bytes.into()))
     }

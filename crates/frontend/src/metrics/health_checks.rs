@@ -5,10 +5,15 @@ use quorate_metrics::{Counter, TextEncoder};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum HealthCheck {
+    /// The store can be read, for `/livez`.
     LiveSerializableRead,
+    /// No `CORRUPT` alarm is active.
     DataCorruption,
+    /// The store can be read, for `/readyz`.
     ReadySerializableRead,
+    /// A quorum confirms a read.
     LinearizableRead,
+    /// The member is a voter.
     NonLearner,
 }
 
@@ -22,6 +27,7 @@ const READY: [HealthCheck; 4] = [
 const COUNT: usize = LIVE.len() + READY.len();
 
 impl HealthCheck {
+    /// Returns its name in paths and metrics.
     pub fn name(self) -> &'static str {
         match self {
             Self::LiveSerializableRead | Self::ReadySerializableRead => "serializable_read",

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 /// Event for the log.
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub enum Report {
     /// A unary call was slow, or all calls are reported.
     SlowCall {

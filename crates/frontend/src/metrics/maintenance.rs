@@ -49,13 +49,11 @@ impl Drop for DefragmentGuard<'_> {
 
 impl MaintenanceMetrics {
     /// Records the duration of a hash of the whole store.
-    #[doc(hidden)]
     pub fn record_hash(&self, started: Instant) {
         self.hash.observe(started.elapsed().as_secs_f64());
     }
 
     /// Records the duration of a hash up to a revision.
-    #[doc(hidden)]
     pub fn record_hash_kv(&self, started: Instant) {
         self.hash_kv.observe(started.elapsed().as_secs_f64());
     }
@@ -75,7 +73,6 @@ impl MaintenanceMetrics {
     }
 
     /// Returns true if a defragmentation is in progress.
-    #[doc(hidden)]
     pub fn is_defragmenting(&self) -> bool {
         self.defragmenting.get() > 0
     }

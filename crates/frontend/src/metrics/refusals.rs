@@ -16,9 +16,13 @@ const REPORT_INTERVAL_MS: u64 = 5_000;
 
 /// Write that is not admitted.
 pub struct RefusedCall<'a> {
+    /// Cause of the refusal, as the metric labels it.
     pub reason: &'static str,
+    /// Address of the client.
     pub remote: SocketAddr,
+    /// Name of its user; empty if it has none.
     pub user: &'a str,
+    /// Prefix of the key.
     pub prefix: &'a [u8],
 }
 
@@ -33,7 +37,6 @@ pub(super) struct Refusals {
 
 impl ThreadMetrics {
     /// Counts a refused write by client and reason, and adds it to the next report.
-    #[doc(hidden)]
     pub fn refused(&self, call: &RefusedCall<'_>) {
         let refusals = &mut *self.refusals.lock();
         let client = Some(call.remote.ip());
@@ -62,7 +65,6 @@ impl ThreadMetrics {
     }
 
     /// Reports the writes that were refused since the last report, at most once in `REPORT_INTERVAL_MS`.
-    #[doc(hidden)]
     pub fn report_refusals(&self, now_ms: u64) {
         let mut refusals = self.refusals.lock();
         if now_ms >= refusals.next_report_ms

@@ -30,7 +30,7 @@ pub struct Registry {
     health: HealthCounters,
     unserved: refusals::UnservedCalls,
     maintenance: MaintenanceMetrics,
-    #[doc(hidden)]
+    /// Counters of the v2 API.
     pub v2_store: V2StoreCounters,
 }
 
@@ -87,7 +87,6 @@ impl Registry {
     }
 
     /// Returns the variables as a JSON object in the format of Go's expvar.
-    #[doc(hidden)]
     pub fn variables(&self) -> String {
         let lines: Vec<String> = self
             .variables
@@ -124,7 +123,6 @@ impl Registry {
     }
 
     /// Returns all metrics as text without counting a scrape, for the server's own use.
-    #[doc(hidden)]
     pub fn render(&self) -> String {
         let scrapes = self.scrapes.load(Ordering::Relaxed);
         let mut text = TextEncoder::default();
@@ -152,19 +150,16 @@ impl Registry {
     }
 
     /// Returns the counter of the calls that have ended while they waited for this kind of work on the blocking pool.
-    #[doc(hidden)]
     pub fn unserved_calls(&self, work: &'static str) -> Arc<quorate_metrics::Counter> {
         self.unserved.counter(work)
     }
 
     /// Counts a request to `/health`.
-    #[doc(hidden)]
     pub fn count_health(&self, is_ok: bool) {
         self.health.count_health(is_ok);
     }
 
     /// Counts a run of a health check.
-    #[doc(hidden)]
     pub fn count_check(&self, check: HealthCheck, is_ok: bool) {
         self.health.count_check(check, is_ok);
     }

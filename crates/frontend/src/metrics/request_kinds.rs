@@ -5,7 +5,9 @@ pub use quorate_metrics::REQUEST_KINDS;
 /// Kind of a read that the store answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadKind {
+    /// A range.
     Range,
+    /// A transaction without writes.
     Txn,
 }
 

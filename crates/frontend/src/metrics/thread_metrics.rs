@@ -93,7 +93,9 @@ pub(crate) struct CallStart {
 /// Streaming API whose failures are counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StreamApi {
+    /// `Watch/Watch`
     Watch,
+    /// `Lease/LeaseKeepAlive`
     LeaseKeepAlive,
 }
 
@@ -111,21 +113,32 @@ pub(super) struct WatchSendMetrics {
 /// Numbers of messages and events in one send on a watch stream.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct WatchSendCounts {
+    /// Responses to the creation or the end of a watcher.
     pub control: u64,
+    /// Progress notifications.
     pub progress: u64,
+    /// Responses with events.
     pub responses: u64,
+    /// Events in these.
     pub events: u64,
 }
 
 /// Gauges of a thread's watch hub and runtime.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ThreadGauges {
+    /// Open watch streams.
     pub streams: u64,
+    /// Watchers on them.
     pub watchers: u64,
+    /// Watchers that are unsynced.
     pub slow_watchers: u64,
+    /// Longest time for which one has been behind, in seconds.
     pub watch_lag_s: u64,
+    /// Events that wait to be sent.
     pub pending_events: u64,
+    /// Events that were sent so far.
     pub events_sent: u64,
+    /// Tasks of the runtime.
     pub tasks: u64,
 }
 
@@ -252,7 +265,6 @@ impl ThreadMetrics {
     }
 
     /// Passes a report to the reporter.
-    #[doc(hidden)]
     pub fn report(&self, report: Report) {
         (self.options.reporter)(report);
     }
@@ -263,14 +275,12 @@ impl ThreadMetrics {
     }
 
     /// Returns the duration above which reads are reported.
-    #[doc(hidden)]
     pub fn slow_read(&self) -> Duration {
         self.options.slow_read
     }
 
     /// Records the duration of a replicated request whose kind has the index `op`. If raft accepted the request, it
     /// counts as a success, whatever its result.
-    #[doc(hidden)]
     pub fn replicated(&self, op: usize, was_accepted: bool, took: Duration) {
         self.requests[op][usize::from(was_accepted)].record_duration(took);
     }
@@ -278,7 +288,6 @@ impl ThreadMetrics {
     /// Records a read from the store. `took` is the duration of the whole call, `ranges` adds to
     /// `etcd_mvcc_range_total`, and `is_txn` says whether it counts in `etcd_mvcc_txn_total`. Returns true if the read
     /// was slow.
-    #[doc(hidden)]
     pub fn record_read(
         &self,
         read: ReadKind,
@@ -298,20 +307,17 @@ impl ThreadMetrics {
     }
 
     /// Records the duration of a range.
-    #[doc(hidden)]
     pub fn record_range(&self, is_ok: bool, took: Duration) {
         self.ranges[usize::from(is_ok)].record_duration(took);
     }
 
     /// Counts a stream that failed while sending (`is_send`) or receiving. Must not be called for a stream whose caller left.
-    #[doc(hidden)]
     pub fn stream_failed(&self, api: StreamApi, is_send: bool) {
         let at = usize::from(api == StreamApi::LeaseKeepAlive);
         self.stream_failures[at][usize::from(is_send)].add(1);
     }
 
     /// Records one send on a watch stream. Its duration is divided among the messages.
-    #[doc(hidden)]
     pub fn watch_sent(&self, sent: WatchSendCounts, took: Duration) {
         let sends = &self.watch_sends;
         let messages = (sent.control + sent.progress + sent.responses).max(1);
@@ -337,7 +343,6 @@ impl ThreadMetrics {
 
     /// Counts a unary call or a stream by the API version of its client. Once there are `API_VERSIONS_MAX` versions,
     /// new ones count as `unknown`.
-    #[doc(hidden)]
     pub fn client_request(&self, is_stream: bool, version: &ClientApiVersion) {
         let name = match version {
             ClientApiVersion::Known(name) => {
@@ -362,7 +367,6 @@ impl ThreadMetrics {
     }
 
     /// Sets the gauges of the thread's watch hub and runtime.
-    #[doc(hidden)]
     pub fn set_gauges(&self, gauges: ThreadGauges) {
         let values = [
             gauges.streams,

@@ -24,10 +24,12 @@ pub struct V2StoreCounters {
 }
 
 impl V2StoreCounters {
+    /// Counts a read.
     pub fn count_read(&self, is_recursive: bool) {
         self.reads[usize::from(is_recursive)].add(1);
     }
 
+    /// Counts a write with this action, such as `set`.
     pub fn count_write(&self, action: &str) {
         if let Some(at) = WRITES.iter().position(|counted| *counted == action) {
             self.writes[at].add(1);

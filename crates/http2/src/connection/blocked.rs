@@ -12,10 +12,8 @@ pub(super) const PROBE_PING: [u8; 8] = *b"progress";
 
 /// Ping whose acknowledgement the caller waits for.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct Probe(u64);
 
-#[doc(hidden)]
 impl<B: Payload> Connection<B> {
     /// Sends a ping.
     pub fn probe(&mut self) -> Probe {

@@ -13,7 +13,6 @@ use crate::txn::branch;
 use crate::view::{ReadError, View};
 use crate::{Error, KeyRange};
 
-#[doc(hidden)]
 impl Store {
     /// Returns a writer that continues this one. This one must not write until it has [joined](Self::join) the fork.
     ///

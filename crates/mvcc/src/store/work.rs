@@ -13,7 +13,6 @@ const VALUE_WORK: usize = 8;
 const FILE_READ_WORK: usize = 2_048;
 
 /// Counts the work of a write, and interrupts the write at a limit. The unit is the visit of one key in the index.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct WorkMeter {
     /// **Invariant:** `done <= limit`.

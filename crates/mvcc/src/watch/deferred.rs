@@ -161,7 +161,6 @@ impl DeferredResponse {
     }
 
     /// Also measures the events of a message in parts with `measure`, for a client that gets them in another format.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_text_measure(mut self, measure: Option<fn(&[u8]) -> usize>) -> DeferredResponse {
         self.text_measure = measure;
@@ -169,7 +168,6 @@ impl DeferredResponse {
     }
 
     /// Returns the sum of that measure. It is complete with [`ResponsePart::Begin`].
-    #[doc(hidden)]
     pub fn text_len(&self) -> usize {
         self.text_len
     }
@@ -184,7 +182,6 @@ impl DeferredResponse {
     ///
     /// # Errors
     /// Same as [`WatchHub::read_deferred`].
-    #[doc(hidden)]
     pub fn load(&mut self, source: &impl History, options: &WatchOptions) -> Result<(), Error> {
         if self.loaded.is_some() || self.is_done() {
             return Ok(());

@@ -63,7 +63,6 @@ impl<H: History> WatchHub<H> {
     }
 
     /// Returns true if [`advance`](WatchHub::advance) has work besides new revisions, or if reads are due.
-    #[doc(hidden)]
     pub fn has_work(&self) -> bool {
         self.queue.has_turns()
             || !self.reads.due.is_empty()

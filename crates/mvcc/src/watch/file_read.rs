@@ -20,7 +20,6 @@ use super::span_search::SpanSearch;
 use crate::{Error, EventRecord, Reader, Revision};
 
 /// A read that may wait for the disk. Run it, and then pass it to [`WatchHub::finish_read`].
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct FileRead {
     /// Stream on whose behalf the file is read.
@@ -115,13 +114,11 @@ impl HistoryRead {
 
 impl<H: History> WatchHub<H> {
     /// Returns the reads that the owner must run. There are none unless the hub's reader is [memory-only](Reader::memory_only).
-    #[doc(hidden)]
     pub fn take_reads(&mut self) -> Vec<FileRead> {
         std::mem::take(&mut self.reads.due)
     }
 
     /// Takes back a read that has run. [`advance`](WatchHub::advance) sends its result, or returns its error, which is final.
-    #[doc(hidden)]
     pub fn finish_read(&mut self, read: FileRead) {
         self.reads.finished.push_back(read);
     }

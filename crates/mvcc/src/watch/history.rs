@@ -72,13 +72,11 @@ pub trait History {
     fn value_before(&self, key: &[u8], revision: i64) -> Result<Option<Bytes>, Error>;
 
     /// Returns the store, if this is one. Its key index lets watchers of few keys skip the events of all others.
-    #[doc(hidden)]
     fn as_reader(&self) -> Option<&Reader> {
         None
     }
 
     /// Returns true if an error of a read means that only some values are damaged, and that all others can still be read.
-    #[doc(hidden)]
     fn is_damaged_value(&self, _error: &Error) -> bool {
         false
     }

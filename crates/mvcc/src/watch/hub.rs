@@ -170,7 +170,6 @@ impl<H: History> WatchHub<H> {
 
     /// Lets a stream queue as many responses as in etcd, whatever its own limit is, while the queues of all streams together
     /// have at most `bytes_max` bytes. The watchers of a client that pauses then stay synced for as long as in etcd.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_backlog_bytes(mut self, bytes_max: usize) -> WatchHub<H> {
         self.streams.backlog_bytes_max = bytes_max;
@@ -179,7 +178,6 @@ impl<H: History> WatchHub<H> {
 
     /// Makes the store raise `signal` when it publishes events for this hub. After other publications, the owner need not call
     /// [`advance`](WatchHub::advance). Must be called before the first watcher is created.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_signal(mut self, signal: EventSignal) -> WatchHub<H> {
         let subscription = Subscription::new(self.source.event_log(), signal);

@@ -21,7 +21,6 @@ impl<H: History> WatchHub<H> {
     }
 
     /// Returns the range of a watcher.
-    #[doc(hidden)]
     pub fn range_of(&self, stream: StreamId, watch_id: i64) -> Option<WatchedRange<'_>> {
         let stream = self.streams.at(self.streams.resolve(stream)?);
         let &at = stream.watchers.get(&watch_id)?;
@@ -31,7 +30,6 @@ impl<H: History> WatchHub<H> {
 
     /// Returns the range of the watcher of a stream that is furthest behind, and by how many revisions it is. Returns
     /// `None` if the stream is closed or has no unsynced watcher.
-    #[doc(hidden)]
     pub fn lag_of(&self, stream: StreamId) -> Option<(WatchedRange<'_>, i64)> {
         let stream = self.streams.at(self.streams.resolve(stream)?);
         if stream.slow_count == 0 {

@@ -11,7 +11,6 @@ impl<H: History> WatchHub<H> {
     /// Cancels the watchers of a stream for whose key and range end `may_read` returns false, and drops their queued events.
     ///
     /// A cancellation has the `reason`, and no revision, because the client has not got all events up to any.
-    #[doc(hidden)]
     pub fn revoke(
         &mut self,
         stream: StreamId,

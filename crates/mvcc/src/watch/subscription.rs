@@ -27,7 +27,6 @@ use crate::{EventLog, KeyRange, RevisionEvents};
 const MATCH_WORK_MAX: usize = 4096;
 
 /// Flag by which the event log tells the owner of a subscription that it has something to do. Clones share the flag.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct EventSignal(Arc<AtomicBool>);
 
@@ -205,7 +204,6 @@ impl Subscribers {
 }
 
 /// Revisions that a subscriber need not read.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Skippable {
     /// The subscriber has no unread event up to this revision.
@@ -281,7 +279,6 @@ impl Drop for Subscription {
 }
 
 /// Subscription to fixed ranges, for a reader of the event log that is not a [`WatchHub`](crate::WatchHub).
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct RangeSubscription {
     subscription: Subscription,

@@ -21,7 +21,6 @@ pub struct Options {
 
 /// Error of restoring a state. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The leases cannot be restored.
     #[error("cannot restore leases: {0}")]

@@ -57,7 +57,6 @@ impl SnapshotDir {
     ///
     /// # Errors
     /// The same as for [`install_image`].
-    #[doc(hidden)]
     pub fn install(
         &self,
         index: u64,

@@ -3,7 +3,6 @@ use quorate_proto::{ClusterId, MemberId};
 
 /// Reason why a member without data does not start. The texts are those of etcd.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum JoinError {
     /// The member has run before, and has lost its data.
     #[error("member {member_id} has already been bootstrapped")]

@@ -19,7 +19,6 @@ pub(crate) const UNVERIFIED_REMOVAL: &str = "cannot verify that the cluster has 
 
 /// Reason why a node did not start.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum StartError {
     /// The data directory cannot be listed.
     #[error("failed to list data directory {}: {}", .0.display(), .1)]
@@ -104,7 +103,6 @@ pub enum StartError {
     #[error("cannot start a thread: {0}")]
     Thread(io::Error),
     /// The files of a shadow cannot be changed as the text says.
-    #[doc(hidden)]
     #[error("cannot {0}: {1}")]
     Shadow(
         &'static str,
@@ -125,7 +123,6 @@ pub enum ExitReason {
 
 /// Failure after which a node cannot go on.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Failure {
     /// The member has decided to stop, for this kind of cause and with this description.
     #[error("{1}")]

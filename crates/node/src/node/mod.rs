@@ -15,7 +15,6 @@ use quorate_core::{Handles, ReplySink};
 use quorate_disk::{File, PinnedDisk};
 use quorate_insight::Insight;
 use quorate_net::{Clock, Listener};
-use quorate_proto::MemberId;
 use quorate_tls::ClientTls;
 use quorate_transport::Transport;
 use tokio::sync::mpsc;
@@ -28,7 +27,7 @@ use crate::extras::insight::ActivityCall;
 use crate::extras::{MetricsSource, RunningExtras};
 use crate::healing::repair;
 use crate::log::Logger;
-use crate::peers::{Capabilities, PeerAddresses, PeerCapabilities};
+use crate::peers::PeerAddresses;
 use crate::queue::{Event, LocalClient, Queue};
 use crate::report::metrics::Metrics;
 use crate::start::OpenedDir;
@@ -79,7 +78,6 @@ pub struct Node {
     handles: Handles,
     transport: Transport,
     addresses: PeerAddresses,
-    capabilities: PeerCapabilities,
     transfers: repair::source::Transfers,
     local_client: LocalClient,
     feeds: Feeds,
@@ -158,21 +156,18 @@ impl Node {
     }
 
     /// Returns the handle that opens feeds of committed entries.
-    #[doc(hidden)]
     #[must_use]
     pub fn feeds(&self) -> &Feeds {
         &self.feeds
     }
 
     /// Returns the statistics of the member.
-    #[doc(hidden)]
     #[must_use]
     pub fn insight(&self) -> &Arc<Insight> {
         &self.insight
     }
 
     /// Takes the requests of other members for these statistics.
-    #[doc(hidden)]
     pub fn take_activity_calls(&mut self) -> Option<mpsc::Receiver<ActivityCall>> {
         self.activity_calls.take()
     }

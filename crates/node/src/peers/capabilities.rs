@@ -39,7 +39,6 @@ const RESPONSE_BYTES_MAX: usize = 16 << 10;
 /// **Shape** on the wire: a JSON object with these fields. Unknown fields are ignored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Capabilities {
     /// Release of the member's program.
     pub release: String,

@@ -87,11 +87,13 @@ impl Options {
     /// Reads and checks the options from the flags.
     pub(crate) fn new(flags: &Flags) -> Result<Self, String> {
         let client = client_settings(flags)?;
-        let mut security = Security::default();
-        security.cert = flags.path("cert");
-        security.key = flags.path("key");
-        security.cacert = flags.path("cacert");
-        security.insecure_skip_tls_verify = flags.switch("insecure-skip-tls-verify");
+        let security = Security {
+            cert: flags.path("cert"),
+            key: flags.path("key"),
+            cacert: flags.path("cacert"),
+            insecure_skip_tls_verify: flags.switch("insecure-skip-tls-verify"),
+            ..Security::default()
+        };
         let fixtures = PathBuf::from(flags.text("data-dir")).join("fixtures/proxy");
         let years = flags.number("self-signed-cert-validity")?;
         Ok(Self {
@@ -168,14 +170,16 @@ fn server_tls(flags: &Flags) -> Result<TlsOptions, String> {
     let version = |name| {
         TlsVersion::parse(&flags.text(name)).map_err(|error| format!("{name} is invalid: {error}"))
     };
-    let mut tls = TlsOptions::default();
-    tls.cert_file = flags.path("cert-file");
-    tls.key_file = flags.path("key-file");
-    tls.trusted_ca_file = flags.path("trusted-ca-file");
-    tls.crl_file = flags.path("client-crl-file");
-    tls.cipher_suites = flags.list("listen-cipher-suites");
-    tls.min_version = version("tls-min-version")?;
-    tls.max_version = version("tls-max-version")?;
+    let tls = TlsOptions {
+        cert_file: flags.path("cert-file"),
+        key_file: flags.path("key-file"),
+        trusted_ca_file: flags.path("trusted-ca-file"),
+        crl_file: flags.path("client-crl-file"),
+        cipher_suites: flags.list("listen-cipher-suites"),
+        min_version: version("tls-min-version")?,
+        max_version: version("tls-max-version")?,
+        ..TlsOptions::default()
+    };
     match (tls.min_version, tls.max_version) {
         (Some(min), Some(max)) if min > max => Err(format!(
             "min version ({min}) is greater than max version ({max})"

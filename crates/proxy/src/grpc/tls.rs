@@ -29,9 +29,11 @@ pub(super) fn for_members(security: &Security) -> Result<Option<Tls>, String> {
         );
     }
     if tls.is_some() {
-        let mut info = TlsOptions::default();
-        info.cert_file = security.cert.clone();
-        info.key_file = security.key.clone();
+        let mut info = TlsOptions {
+            cert_file: security.cert.clone(),
+            key_file: security.key.clone(),
+            ..TlsOptions::default()
+        };
         info.trusted_ca_file.clone_from(&security.cacert);
         tracing::info!("tls-info" = info.to_string(), "gRPC proxy client TLS");
     }

@@ -21,7 +21,6 @@ const FREEING_WAIT: Duration = Duration::from_secs(1);
 
 /// Progress of a defragmentation, for the log.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub enum DefragmentEvent {
     /// The defragmentation begins, with a database of these sizes.
     Started(Sizes),

@@ -61,7 +61,6 @@ pub struct Services {
 }
 
 /// The features of the services that etcd lacks. Each is off if it is `None`.
-#[doc(hidden)]
 #[derive(Clone, Default)]
 pub struct Extras {
     /// Statistics, the audit log, the operator's methods and the console.
@@ -126,7 +125,6 @@ impl Services {
 
     /// Returns the paths of all methods and routes, from the tables by which requests are dispatched. Each comes with the path of
     /// the gRPC method that it calls, or else with itself.
-    #[doc(hidden)]
     pub fn paths() -> Vec<(String, String)> {
         let grpc_paths = Method::ALL.iter().map(|method| method.path());
         let direct_paths = grpc_paths

@@ -9,9 +9,11 @@ pub(super) fn look_up(
     domain: String,
     service_name: String,
 ) -> Result<(), String> {
-    let mut options = SrvOptions::default();
-    options.domain = domain;
-    options.service_name = service_name;
+    let mut options = SrvOptions {
+        domain,
+        service_name,
+        ..SrvOptions::default()
+    };
     options.name.clone_from(&config.name);
     let urls = config.initial_advertise_peer_urls.iter();
     options.advertise_peer_urls = urls
@@ -58,13 +60,15 @@ pub(super) fn register(config: &mut Config, service: DiscoveryService) -> Result
 }
 
 fn service_options(service: DiscoveryService) -> ServiceOptions {
-    let mut options = ServiceOptions::default();
-    options.endpoints = service.endpoints;
-    options.token = service.token;
-    options.dial_timeout = service.dial_timeout;
-    options.request_timeout = service.request_timeout;
-    options.keepalive_time = service.keepalive_time;
-    options.keepalive_timeout = service.keepalive_timeout;
+    let mut options = ServiceOptions {
+        endpoints: service.endpoints,
+        token: service.token,
+        dial_timeout: service.dial_timeout,
+        request_timeout: service.request_timeout,
+        keepalive_time: service.keepalive_time,
+        keepalive_timeout: service.keepalive_timeout,
+        ..ServiceOptions::default()
+    };
     options.security.cert = service.cert;
     options.security.key = service.key;
     options.security.cacert = service.cacert;

@@ -127,7 +127,6 @@ impl ImageReader {
 
     /// Returns the rows of all buckets, each with the position of its bucket in [`buckets`](Self::buckets). It makes the checks of
     /// [`check`](Self::check) on the way, and ends after its first error.
-    #[doc(hidden)]
     pub fn all_rows(&self) -> impl Iterator<Item = Result<(usize, Bytes, Bytes), Error>> + Send {
         let pages = PageSet::new(self.source.meta.pages);
         let root = Root::Page(self.source.meta.root);

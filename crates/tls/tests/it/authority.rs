@@ -40,8 +40,10 @@ impl Fixture {
 
     /// Returns options with the certificate and key of this text, which trust the root.
     pub(crate) fn options_with(&self, pem: &str) -> TlsOptions {
-        let mut options = TlsOptions::default();
-        options.cert_file = self.file(pem);
+        let mut options = TlsOptions {
+            cert_file: self.file(pem),
+            ..TlsOptions::default()
+        };
         options.key_file.clone_from(&options.cert_file);
         options.trusted_ca_file = self.file(self.root.pem());
         options

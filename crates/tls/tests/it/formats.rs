@@ -13,10 +13,11 @@ use crate::authority::{Fixture, assert_rejected, connect, pem};
 const RSA: &str = include_str!("../data/rsa-pkcs1.pem");
 
 fn options(cert: &Path, key: &Path) -> TlsOptions {
-    let mut options = TlsOptions::default();
-    options.cert_file = Some(cert.into());
-    options.key_file = Some(key.into());
-    options
+    TlsOptions {
+        cert_file: Some(cert.into()),
+        key_file: Some(key.into()),
+        ..TlsOptions::default()
+    }
 }
 
 /// Loads a certificate and a key from files with these contents.

@@ -1,7 +1,6 @@
 //! Responses of a member that has not started yet.
 use std::collections::BTreeSet;
 use std::convert::Infallible;
-use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -33,7 +32,6 @@ const CALLERS_MAX: usize = 16;
 
 /// State of a member that has not started. Its responses contain a token, by which others can tell whether an address
 /// leads to its process. It also remembers the members that contact it.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct Newcomer {
     token: Option<u64>,
@@ -145,7 +143,9 @@ pub async fn serve_as_newcomer(
 }
 
 /// Responds to the probes of a member that has not started: `/livez` succeeds, and all else fails with the text of `reason`.
-#[doc(hidden)]
+///
+/// # Errors
+/// The listener cannot be registered with the runtime.
 pub async fn serve_probes(
     listener: Listener,
     reason: Arc<Mutex<String>>,

@@ -74,7 +74,6 @@ impl PeerClient {
     /// # Cancel safety
     ///
     /// Cancel safe.
-    #[doc(hidden)]
     pub async fn prefetch_addresses(&self, urls: &[String]) {
         let urls = urls.iter().filter_map(|url| PeerUrl::parse(url).ok());
         let urls = urls.filter(|url| url.socket_path().is_none());
@@ -113,7 +112,6 @@ impl PeerClient {
     /// # Cancel safety
     ///
     /// Cancel safe.
-    #[doc(hidden)]
     pub async fn known_members(
         &self,
         urls: &[String],
@@ -143,7 +141,6 @@ impl PeerClient {
     /// # Cancel safety
     ///
     /// If cancelled, the request may or may not have had its effect.
-    #[doc(hidden)]
     pub async fn exchange(
         &self,
         urls: &[String],

@@ -190,7 +190,6 @@ impl Transport {
     /// # Cancel safety
     ///
     /// Cancel safe.
-    #[doc(hidden)]
     pub async fn member_at_unless_silent(
         &self,
         urls: Vec<String>,
@@ -215,7 +214,6 @@ impl Transport {
     }
 
     /// Returns the version that a peer had when it last sent a stream, or `None` if it has not sent one.
-    #[doc(hidden)]
     #[must_use]
     pub fn server_version_of(&self, id: MemberId) -> Option<Version> {
         let peers = self.shared.peers.read();
@@ -257,7 +255,6 @@ impl Transport {
     /// # Cancel safety
     ///
     /// If cancelled, the request may or may not have had its effect.
-    #[doc(hidden)]
     pub async fn exchange_with_any(
         &self,
         id: MemberId,

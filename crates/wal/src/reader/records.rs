@@ -9,13 +9,14 @@ use std::path::PathBuf;
 
 /// Record of a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum StoredRecord {
     /// Beginning of a segment of this member's log.
     Segment(Identity),
     /// It replaces the entry at its index and all later ones.
     Entry(Entry),
+    /// Term, vote and commit index.
     HardState(HardState),
+    /// Mark of a saved snapshot.
     Snapshot(SnapshotMark),
 }
 
@@ -24,7 +25,6 @@ impl LogReader {
     ///
     /// # Errors
     /// A segment cannot be read, is damaged, or was released meanwhile.
-    #[doc(hidden)]
     pub fn visit_records(&self, visit: &mut dyn FnMut(StoredRecord) -> bool) -> Result<(), Error> {
         let segments = Listing::read(&*self.disk, &self.dir)?.segments;
         let segment_count = segments.len();

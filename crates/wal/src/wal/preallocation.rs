@@ -20,7 +20,6 @@ impl Wal {
     }
 
     /// Does the same for a log that grows slowly. Its segment has at most 8 MiB, because more zeros would lie unused for long.
-    #[doc(hidden)]
     pub fn take_small_prepare_job(&mut self) -> Option<PrepareJob> {
         self.take_prepare_job_within(inline_len(&self.options))
     }

@@ -46,7 +46,6 @@ impl AdmissionLimits {
     /// in progress are limited to a sixth of it, because the raft loop refuses writes once that much waits for a flush.
     /// `backlog_max` becomes a limit for all queues together, as each queue also counts the waiting calls of the
     /// others.
-    #[doc(hidden)]
     #[must_use]
     pub fn shared_within(self, queues: usize, bytes: u64) -> Self {
         let queues = queues.max(1) as u64;

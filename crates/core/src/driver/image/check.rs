@@ -39,7 +39,6 @@ pub fn check_image(image: &ImageReader) -> Result<SnapshotInfo, ImageError> {
 ///
 /// # Errors
 /// Returns the first fault that it finds.
-#[doc(hidden)]
 pub fn check_image_with(
     image: &ImageReader,
     visit: &mut dyn FnMut(&TableRow),

@@ -190,7 +190,6 @@ impl BboltSizer {
     }
 
     /// Sets the maximum number of rows in a step, also of the encoder.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_step_rows(mut self, rows: usize) -> Self {
         self.rows.step_rows = rows.max(1);

@@ -43,7 +43,6 @@ pub trait BatchPipeline {
     ) -> Result<(), ImageError>;
 
     /// Returns the number of rows at which a batch ends.
-    #[doc(hidden)]
     fn batch_rows_max(&self) -> usize {
         BATCH_ROWS
     }
@@ -89,7 +88,6 @@ pub fn import_image(
 ///
 /// # Errors
 /// Those of [`import_image`], and those of the pipeline.
-#[doc(hidden)]
 pub fn import_image_through(
     image: &ImageReader,
     backend: &Backend,

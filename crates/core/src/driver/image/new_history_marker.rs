@@ -10,7 +10,6 @@ const TEXT: &[u8] =
     Members that still hold the one before are no sign that this one has lost data.\n";
 
 /// Returns the path of the marker.
-#[doc(hidden)]
 #[must_use]
 pub fn new_history_path(data_dir: &Path) -> PathBuf {
     data_dir.join("member").join(FILE)
@@ -37,7 +36,6 @@ pub fn mark_new_history(disk: &dyn Disk, data_dir: &Path) -> io::Result<()> {
 ///
 /// # Errors
 /// Returns the error of the disk.
-#[doc(hidden)]
 pub fn unmark_new_history(disk: &dyn Disk, data_dir: &Path) -> io::Result<()> {
     if has_new_history(disk, data_dir)? {
         disk.remove_file(&new_history_path(data_dir))?;

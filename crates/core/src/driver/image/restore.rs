@@ -25,7 +25,6 @@ use crate::{CONF_STATE_KEY, COPY_VERSION_MAX, ClusterMember, cluster_id, member_
 /// Name by which the database in `member/snap` is opened. The server makes it a symbolic link to `db`.
 pub const BACKEND_FILE: &str = "quorate.db";
 /// Name in the data directory that exists while a restore is under way.
-#[doc(hidden)]
 pub const RESTORING: &str = "restoring";
 /// File name of the database while it is written.
 const UNFINISHED_FILE: &str = "quorate.db.restore";

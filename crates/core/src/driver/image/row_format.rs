@@ -78,7 +78,6 @@ impl RowEncoder {
     }
 
     /// Sets the maximum number of rows that are read at once.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_step_rows(mut self, rows: usize) -> Self {
         self.rows.step_rows = rows.max(1);

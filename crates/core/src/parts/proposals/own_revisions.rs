@@ -19,7 +19,6 @@ use crate::parts::context::Context;
 use crate::{ApplyResult, Request, Stores, Token, internal_raft_request};
 
 /// Origin of a write.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Author {
     /// Its verified user, or else the common name of its certificate; empty if it has neither.
@@ -31,7 +30,6 @@ pub struct Author {
 }
 
 /// A revision that a request of this member has made.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct OwnRevision {
     /// Its author.
@@ -46,7 +44,6 @@ pub struct OwnRevision {
 }
 
 /// Revisions that a member has got in a snapshot, and so cannot report.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct SkippedRevisions {
     /// The revisions.
@@ -70,7 +67,6 @@ pub(super) struct OwnRevisions {
 }
 
 /// Returns the user that the data of an entry names, if there is one.
-#[doc(hidden)]
 #[must_use]
 pub fn entry_user(data: &[u8]) -> Option<String> {
     let header = internal_raft_request::header(data)?;

@@ -79,10 +79,12 @@ impl<'a> Source<'a> {
         if url.contains('@') {
             return Err("the URL must not contain a username; use --from-user".to_owned());
         }
-        let mut security = Security::default();
-        security.cacert = file_flag(flags, "from-cacert");
-        security.cert = file_flag(flags, "from-cert");
-        security.key = file_flag(flags, "from-key");
+        let security = Security {
+            cacert: file_flag(flags, "from-cacert"),
+            cert: file_flag(flags, "from-cert"),
+            key: file_flag(flags, "from-key"),
+            ..Security::default()
+        };
         let mut settings = Settings::default();
         settings.tls = security.load().map_err(|error| error.to_string())?;
         let mut user = flags.string("from-user");

@@ -69,7 +69,6 @@ impl V2Options {
 
     /// Sets the source of the other members' versions. With it, a cluster whose version is not decided yet can serve the
     /// tree.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_peer_versions(
         mut self,

@@ -108,7 +108,6 @@ pub fn evict_from_page_cache(path: &Path) -> Outcome {
     }
     let file = File::open(path)?;
     file.sync_all()?;
-    #[cfg(target_os = "linux")]
     rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)
         .map_err(std::io::Error::from)?;
     Ok(())

@@ -57,10 +57,7 @@ pub fn major_minor(text: &str) -> Option<(u32, u32)> {
 
 /// Returns the operating system by its Go name.
 pub fn os() -> &'static str {
-    match std::env::consts::OS {
-        "macos" => "darwin",
-        other => other,
-    }
+    std::env::consts::OS
 }
 
 /// Returns the processor architecture by its Go name.

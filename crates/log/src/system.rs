@@ -1,41 +1,19 @@
-//! Calls that only Linux has, and their fallbacks for other systems.
+//! Calls that only Linux has.
 
-#[cfg(not(target_os = "linux"))]
-pub(crate) use fallback::*;
-#[cfg(target_os = "linux")]
-pub(crate) use linux::*;
+use std::fs::File;
+use std::io::{self, Write as _};
 
-#[cfg(target_os = "linux")]
-mod linux {
-    use std::fs::File;
-    use std::io::{self, Write as _};
+use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
+use rustix::net::SendFlags;
 
-    use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
-    use rustix::net::SendFlags;
+pub(crate) const NO_SIGNAL: SendFlags = SendFlags::NOSIGNAL;
 
-    pub(crate) const NO_SIGNAL: SendFlags = SendFlags::NOSIGNAL;
-
-    /// Returns a file in memory with these bytes, which nobody can change.
-    pub(crate) fn sealed_file(bytes: &[u8]) -> io::Result<File> {
-        let flags = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
-        let mut file = File::from(memfd_create("journal-entry", flags)?);
-        file.write_all(bytes)?;
-        let seals = SealFlags::SEAL | SealFlags::SHRINK | SealFlags::GROW | SealFlags::WRITE;
-        fcntl_add_seals(&file, seals)?;
-        Ok(file)
-    }
-}
-
-#[cfg(not(target_os = "linux"))]
-mod fallback {
-    use std::fs::File;
-    use std::io;
-
-    use rustix::net::SendFlags;
-
-    pub(crate) const NO_SIGNAL: SendFlags = SendFlags::empty();
-
-    pub(crate) fn sealed_file(_: &[u8]) -> io::Result<File> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
+/// Returns a file in memory with these bytes, which nobody can change.
+pub(crate) fn sealed_file(bytes: &[u8]) -> io::Result<File> {
+    let flags = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
+    let mut file = File::from(memfd_create("journal-entry", flags)?);
+    file.write_all(bytes)?;
+    let seals = SealFlags::SEAL | SealFlags::SHRINK | SealFlags::GROW | SealFlags::WRITE;
+    fcntl_add_seals(&file, seals)?;
+    Ok(file)
 }

@@ -33,7 +33,6 @@ mod module;
 mod pprof;
 mod profile;
 mod symbols;
-#[cfg_attr(not(target_os = "linux"), path = "system/fallback.rs")]
 mod system;
 mod threads;
 

@@ -30,7 +30,6 @@ const SHORT_PURGE_DELAYS: [(u64, c_long); 2] = [(1 << 30, 10), (4 << 30, 1_000)]
 
 /// Keeps transparent huge pages out of the process. Each thread has thinly used memory of its own, which would count in
 /// steps of a huge page. The allocator's feature `no_thp` only keeps it from asking for them.
-#[cfg(target_os = "linux")]
 #[expect(unsafe_code, reason = "the standard library has no prctl")]
 pub(crate) fn disable_huge_pages() {
     let [is_disabled, unused]: [libc::c_ulong; 2] = [1, 0];

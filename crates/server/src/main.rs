@@ -11,7 +11,6 @@ const JOURNAL_SOCKET_VARIABLE: &str = "QUORATE_JOURNAL_SOCKET";
 
 /// Runs a proxy if the arguments name one. Otherwise loads the configuration, starts the log, and runs a member.
 fn main() -> ExitCode {
-    #[cfg(target_os = "linux")]
     allocator::disable_huge_pages();
     // The allocator is configured again below, once the memory limit is known.
     #[cfg(feature = "allocator")]

@@ -39,7 +39,6 @@ fn an_emptied_root_is_empty() {
 }
 
 #[test]
-#[cfg(target_os = "linux")]
 fn a_root_on_another_file_system_is_an_error() {
     let dir = tempfile::tempdir().unwrap();
     let root = dir.path().join("root");

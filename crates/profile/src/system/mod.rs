@@ -1,4 +1,4 @@
-//! The parts that only Linux has. Other systems get `fallback.rs` in place of this module.
+//! The parts that only Linux has.
 mod cpu;
 mod modules;
 mod signal;

@@ -1,7 +1,6 @@
 //! Key files of signed tokens, and their rotation.
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_auth::{AuthReader, JwtKeys, JwtOptions};
 use quorate_config::JwtConfig;
@@ -55,8 +54,7 @@ impl JwtKeyFiles {
     /// Gives the auth store the system time, and the keys if their files have changed. New keys verify tokens at once,
     /// but sign them only after `SIGN_DELAY_MS`.
     pub(crate) fn update(&mut self, auth: &AuthReader, now_ms: u64) {
-        let unix = SystemTime::now().duration_since(UNIX_EPOCH);
-        auth.set_unix_time(now_ms, ms(unix.unwrap_or_default()));
+        auth.set_unix_time(now_ms, quorate_net::unix_time_ms());
         // New contents are used only after two checks in a row find them: a half-written HMAC secret looks like a whole
         // one.
         let last = self.watched.last();

@@ -1,9 +1,8 @@
 //! Log lines on standard error, in the format of etcd's client.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
 
-use quorate_go_std::time::push_rfc3339_micros;
+use jiff::Timestamp;
 
 use crate::go::json::{Json, Object};
 use crate::terminal::print_error;
@@ -24,14 +23,7 @@ pub(crate) fn write(level: &str, message: &str, fields: &[(&str, &str)]) {
 /// Writes a log line whose fields can be any JSON value: as tab-separated columns in etcdutl's format, and otherwise as
 /// one JSON object.
 pub(crate) fn write_values(level: &str, message: &str, fields: &[(&str, &dyn Json)]) {
-    let since_epoch = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    let mut time = String::new();
-    push_rfc3339_micros(
-        &mut time,
-        u64::try_from(since_epoch.as_micros()).unwrap_or(u64::MAX),
-    );
+    let time = format!("{:.6}", Timestamp::now());
     if IS_CONSOLE.load(Ordering::Relaxed) {
         let pairs: Vec<String> = fields
             .iter()

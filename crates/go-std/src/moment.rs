@@ -2,16 +2,37 @@
 
 use std::time::SystemTime;
 
-use jiff::civil::{Date, DateTime, Time};
+use jiff::civil::DateTime;
+use jiff::fmt::strtime::BrokenDownTime;
 use jiff::fmt::temporal::DateTimeParser;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp};
 
 const EXAMPLES: &str = "write '2026-12-26 14:05', '2026-12-26 14:05:30 +01:00' or '10m ago'";
 const ADD_OFFSET: &str = "add an offset, such as +01:00";
-const MONTHS: &str =
-    "january february march april may june july august september october november december";
-const WEEKDAYS: &str = "monday tuesday wednesday thursday friday saturday sunday";
+
+/// Formats of a date, with the separator before the time of day. Other orders of numbers differ from country to country.
+const DATES: [&str; 10] = [
+    "%Y-%m-%d ",
+    "%Y-%m-%dT",
+    "%Y-%m-%dt",
+    "%Y%m%dT",
+    "%Y/%m/%d ",
+    "%a %Y-%m-%d ",
+    "%a %d %b %Y ",
+    "%a, %d %b %Y ",
+    "%B %d, %Y ",
+    "%Y %a %b %d ",
+];
+/// Formats of a time of day. Each precedes those that would match its beginning.
+const TIMES: [&str; 6] = [
+    "%I:%M:%S %p",
+    "%I:%M %p",
+    "%H:%M:%S,%f",
+    "%H:%M:%S%.f",
+    "%H:%M",
+    "%H%M%S",
+];
 
 /// Reads a time by the local zone, and returns milliseconds since 1970.
 ///
@@ -48,7 +69,7 @@ pub fn parse(text: &str, now: Timestamp, zone: Option<&TimeZone>) -> Result<Time
     } else if let Some(seconds) = text.strip_prefix('@') {
         since_1970(seconds).ok_or("after @ come the seconds since 1970")?
     } else {
-        Fields::read(text).ok_or(EXAMPLES)?.timestamp(zone)?
+        parse_date_and_time(text, zone)?
     };
     if time > now {
         let local = time.to_zoned(zone.cloned().unwrap_or(TimeZone::UTC));
@@ -64,149 +85,56 @@ fn since_1970(seconds: &str) -> Option<Timestamp> {
     Timestamp::from_duration(duration).ok()
 }
 
-/// The words of a date and a time. Each is known by its shape, so their order does not matter.
-#[derive(Default)]
-struct Fields<'a> {
-    year: Option<i16>,
-    month: Option<i8>,
-    day: Option<i8>,
-    /// From 1 for Monday.
-    weekday: Option<i8>,
-    time: Option<Time>,
-    is_afternoon: Option<bool>,
-    offset: Option<TimeZone>,
-    abbreviation: Option<&'a str>,
-}
-
-impl<'a> Fields<'a> {
-    /// Parses a date with a time of day. Returns `None` if a word is not understood, or if a field occurs twice.
-    fn read(text: &'a str) -> Option<Self> {
-        // Go adds the reading of its monotonic clock, and this product adds the zone's name in parentheses.
-        let text = text.split_once(" m=").map_or(text, |(time, _)| time);
-        let before_zone_name = text
-            .strip_suffix(')')
-            .and_then(|text| text.split_once('('))
-            .map(|(time, _zone_name)| time);
-        let mut fields = Self::default();
-        for word in before_zone_name.unwrap_or(text).split_whitespace() {
-            fields.add(word.trim_end_matches(','))?;
+/// Parses a date with a time of day, and then a zone, if there is one.
+fn parse_date_and_time(text: &str, local: Option<&TimeZone>) -> Result<Timestamp, String> {
+    // Go adds the reading of its monotonic clock.
+    let text = text.split_once(" m=").map_or(text, |(time, _)| time);
+    // `date` prints the year after the zone.
+    let text = match text.rsplit_once(' ') {
+        Some((rest, year)) if year.bytes().all(|byte| byte.is_ascii_digit()) => {
+            format!("{year} {rest}")
         }
-        // The zone's name is ignored, so an offset must come with it.
-        if before_zone_name.is_some() && fields.offset.is_none() {
-            return None;
-        }
-        // A time of day is required.
-        text.contains(':').then_some(fields)
+        _ => text.to_owned(),
+    };
+    let mut formats = DATES
+        .iter()
+        .flat_map(|date| TIMES.map(|time| format!("{date}{time}")));
+    let (fields, len) = formats
+        .find_map(|format| BrokenDownTime::parse_prefix(format, &text).ok())
+        .filter(|(fields, _)| text.contains(':') && fields.year() >= Some(1000))
+        .ok_or(EXAMPLES)?;
+    let civil = fields.to_datetime().map_err(|error| error.to_string())?;
+    let zone = text[len..].trim();
+    let time_at = |offset: &str| {
+        let zone = DateTimeParser::new().parse_time_zone(offset);
+        let time = zone.and_then(|zone| zone.to_timestamp(civil));
+        time.map_err(|_| EXAMPLES.to_owned())
+    };
+    let is_utc = |name: &str| ["UTC", "GMT", "Z"].contains(&&*name.to_ascii_uppercase());
+    if is_utc(zone) {
+        return time_at("+00");
     }
-
-    /// Fills the fields that a word stands for. Returns `None` if it is invalid or its field is already set.
-    fn add(&mut self, word: &'a str) -> Option<()> {
-        match word.chars().next()? {
-            '0'..='9' => self.add_digits(word),
-            '+' | '-' => {
-                // Go prints the offset twice for a zone without a name, so a repetition is accepted if it is equal.
-                let offset = DateTimeParser::new().parse_time_zone(word).ok()?;
-                let first_offset = self.offset.get_or_insert(offset.clone());
-                (*first_offset == offset).then_some(())
-            }
-            _ if word.chars().all(|c| c.is_ascii_alphabetic()) => self.add_name(word),
-            _ => None,
-        }
+    if !zone.starts_with(['+', '-']) {
+        let unknown = || format!("TZ names an unknown zone; {ADD_OFFSET}");
+        let name = Some(zone).filter(|name| !name.is_empty());
+        return in_zone(local.ok_or_else(unknown)?, civil, name);
     }
-
-    /// Adds a month, a weekday, `am` or `pm`. Any other word is the abbreviation of a zone.
-    fn add_name(&mut self, word: &'a str) -> Option<()> {
-        if let Some(month) = position(MONTHS, word) {
-            set(&mut self.month, month)
-        } else if let Some(weekday) = position(WEEKDAYS, word) {
-            set(&mut self.weekday, weekday)
-        } else if word.eq_ignore_ascii_case("am") {
-            set(&mut self.is_afternoon, false)
-        } else if word.eq_ignore_ascii_case("pm") {
-            set(&mut self.is_afternoon, true)
-        } else {
-            set(&mut self.abbreviation, word)
-        }
-    }
-
-    /// Adds a word that begins with a digit: a day, a year, a date, a time of day, or a date and a time joined by `T`.
-    fn add_digits(&mut self, word: &'a str) -> Option<()> {
-        if let Some((date, time)) = word.split_once(['T', 't'])
-            && !date.contains(':')
+    // Go and this product print the name of the zone after its offset. Go repeats the offset of a zone without a name.
+    let (offset, name) = zone.split_once(' ').unwrap_or((zone, ""));
+    let time = time_at(offset)?;
+    let named = match name {
+        _ if is_utc(name) => time_at("+00")?,
+        _ if name.starts_with(['+', '-']) => time_at(name)?,
+        _ if name.starts_with('(')
+            || name.chars().all(|c| c.is_ascii_uppercase()) && name != "PM" =>
         {
-            self.add_date(date)?;
-            return self.add_time(time);
+            time
         }
-        if word.contains(':') {
-            return self.add_time(word);
-        }
-        match word.len() {
-            ..=2 => set(&mut self.day, word.parse().ok()?),
-            4 => set(&mut self.year, word.parse().ok()?),
-            _ => self.add_date(word),
-        }
-    }
-
-    /// Adds a date that begins with the year. Other orders differ from country to country.
-    fn add_date(&mut self, word: &str) -> Option<()> {
-        let is_plain = word.chars().all(|c| matches!(c, '0'..='9' | '-' | '/'));
-        let date: Date = word.replace('/', "-").parse().ok().filter(|_| is_plain)?;
-        set(&mut self.year, date.year())?;
-        set(&mut self.month, date.month())?;
-        set(&mut self.day, date.day())
-    }
-
-    /// Adds a time of day, and the zone that follows it without a space.
-    fn add_time(&mut self, word: &'a str) -> Option<()> {
-        let end = word.find(|c| !matches!(c, '0'..='9' | ':' | '.' | ','));
-        let (time, suffix) = word.split_at(end.unwrap_or(word.len()));
-        // The parser needs two digits for the hour.
-        let padding = if time.find(':') == Some(1) { "0" } else { "" };
-        set(&mut self.time, format!("{padding}{time}").parse().ok()?)?;
-        match suffix.chars().next() {
-            None => Some(()),
-            Some(first) if first == '+' || first == '-' || first.is_alphabetic() => {
-                self.add(suffix)
-            }
-            Some(_) => None,
-        }
-    }
-
-    /// Returns the date and the time without a zone, or `None` if a field is missing or out of range.
-    fn civil(&self) -> Option<DateTime> {
-        let date = Date::new(self.year?, self.month?, self.day?).ok()?;
-        let time = self.time?;
-        let hour = match (self.is_afternoon, time.hour()) {
-            (None, hour) => hour,
-            (Some(false), hour @ 1..=12) => hour % 12,
-            (Some(true), hour @ 1..=12) => hour % 12 + 12,
-            _ => return None,
-        };
-        let time = time.with().hour(hour).build().ok()?;
-        Some(date.to_datetime(time))
-    }
-
-    /// Returns the moment that the fields mean: by their offset, by UTC if they name it, or else by the `local` zone.
-    fn timestamp(&self, local: Option<&TimeZone>) -> Result<Timestamp, String> {
-        let civil = self.civil().ok_or(EXAMPLES)?;
-        let weekday = civil.weekday().to_monday_one_offset();
-        if self.weekday.is_some_and(|named| named != weekday) {
-            return Err(format!("{} is a {}", civil.date(), civil.strftime("%A")));
-        }
-        let is_utc = |name: &str| ["UTC", "GMT", "Z"].contains(&&*name.to_ascii_uppercase());
-        let time_in = |zone: &TimeZone| zone.to_timestamp(civil).map_err(|_| EXAMPLES.to_owned());
-        let utc = TimeZone::UTC;
-        match (&self.offset, self.abbreviation) {
-            (Some(offset), Some(name)) if is_utc(name) && time_in(offset) != time_in(&utc) => {
-                Err(format!("give the offset or {name}, not both"))
-            }
-            (Some(offset), _) => time_in(offset),
-            (None, Some(name)) if is_utc(name) => time_in(&utc),
-            (None, name) => {
-                let unknown = || format!("TZ names an unknown zone; {ADD_OFFSET}");
-                in_zone(local.ok_or_else(unknown)?, civil, name)
-            }
-        }
+        _ => return Err(EXAMPLES.to_owned()),
+    };
+    match named == time {
+        true => Ok(time),
+        false => Err(format!("give the offset or {name}, not both")),
     }
 }
 
@@ -231,18 +159,6 @@ fn in_zone(zone: &TimeZone, civil: DateTime, name: Option<&str>) -> Result<Times
             "the clocks were changed then, so this time occurs twice or never; {ADD_OFFSET}"
         )),
     }
-}
-
-/// Returns the position, from 1, of the name that `word` spells in full or with three letters.
-fn position(names: &str, word: &str) -> Option<i8> {
-    let word = word.to_ascii_lowercase();
-    let is_it = |name: &str| name == word || (word.len() == 3 && name.starts_with(&word));
-    i8::try_from(names.split(' ').position(is_it)? + 1).ok()
-}
-
-/// Fills a field. Returns `None` if the text has it twice.
-fn set<T>(field: &mut Option<T>, value: T) -> Option<()> {
-    field.replace(value).is_none().then_some(())
 }
 
 #[cfg(test)]

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::thread;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
+use jiff::Timestamp;
 use quorate_disk::explain;
 
 use crate::caller::Caller;
@@ -289,11 +290,8 @@ fn sink_error(output: &Output, error: io::Error) -> io::Error {
     }
 }
 
-fn unix_micros() -> u64 {
-    let since = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
+pub(crate) fn unix_micros() -> u64 {
+    Timestamp::now().as_microsecond().try_into().unwrap_or(0)
 }
 
 struct Writer {

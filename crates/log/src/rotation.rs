@@ -9,10 +9,10 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::Path;
 use std::sync::mpsc::SyncSender;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_disk::{Disk, RealDisk};
 
+use crate::logger::unix_micros;
 use crate::options::OutputOptions;
 use crate::rotated_files::Backups;
 
@@ -163,13 +163,6 @@ fn open_for_append(path: &Path) -> io::Result<File> {
         }
         (opened, _) => opened,
     }
-}
-
-fn unix_micros() -> u64 {
-    let since = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

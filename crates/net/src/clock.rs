@@ -1,5 +1,7 @@
 //! The monotonic clock that all threads of the process share, and the wall clock.
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
+
+use jiff::Timestamp;
 
 /// Clock that counts milliseconds from a fixed start. Copies have the same start.
 #[derive(Clone, Copy, Debug)]
@@ -37,17 +39,10 @@ pub fn ms(duration: Duration) -> u64 {
 
 /// Returns the wall clock in milliseconds since 1970.
 pub fn unix_time_ms() -> u64 {
-    unix_time_ns().unsigned_abs() / 1_000_000
+    Timestamp::now().as_millisecond().try_into().unwrap_or(0)
 }
 
 /// Returns the wall clock in nanoseconds since 1970.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "others get this time as an argument"
-)]
 pub fn unix_time_ns() -> i64 {
-    let now = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    i64::try_from(now.as_nanos()).unwrap_or(i64::MAX)
+    Timestamp::now().as_nanosecond().try_into().unwrap_or(0)
 }

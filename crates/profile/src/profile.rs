@@ -2,7 +2,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
+
+use jiff::Timestamp;
 
 use crate::symbols::Symbols;
 use crate::{heap, pprof};
@@ -137,13 +139,10 @@ impl Profile {
     }
 
     pub(crate) fn new(kind: Kind) -> Self {
-        let now = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default();
         Self {
             kind,
             samples: BTreeMap::new(),
-            started_unix_ns: i64::try_from(now.as_nanos()).unwrap_or(i64::MAX),
+            started_unix_ns: Timestamp::now().as_nanosecond().try_into().unwrap_or(0),
             duration: Duration::ZERO,
         }
     }

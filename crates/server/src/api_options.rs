@@ -1,7 +1,6 @@
 //! Converts the configuration to the options of the API server.
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_auth::AuthReader;
 use quorate_core::{backend_path, request_timeout_ms};
@@ -76,9 +75,6 @@ pub(crate) fn http_options(config: &Config, auth: &AuthReader) -> HttpOptions {
 
 /// Returns the options of the services.
 pub(crate) fn service_options(config: &Config) -> ServiceOptions {
-    let unix = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
     ServiceOptions {
         max_txn_ops: config.max_txn_ops,
         max_request_bytes: config.max_request_bytes,
@@ -90,7 +86,7 @@ pub(crate) fn service_options(config: &Config) -> ServiceOptions {
             .feature_gates
             .is_enabled(Gate::StopGRPCServiceOnDefrag),
         defragment_log: defragment_log(&config.data_dir),
-        seed: u64::from(unix.subsec_nanos()) ^ unix.as_secs(),
+        seed: quorate_net::unix_time_ns().unsigned_abs(),
         ..ServiceOptions::default()
     }
 }
@@ -110,6 +106,5 @@ fn defragment_log(data_dir: &Path) -> DefragmentLog {
             tracing::info!("finished defragment");
         }
         DefragmentEvent::Failed(error) => tracing::warn!(error, "failed to defragment"),
-        _ => {}
     })))
 }

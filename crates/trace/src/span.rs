@@ -1,6 +1,6 @@
 //! A span that is being recorded.
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use crate::otlp::{self, KeyValue, Value};
 use crate::queue::Queue;
@@ -91,8 +91,7 @@ impl Span {
         name: &str,
         mut message: otlp::Span,
     ) -> Self {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH);
-        message.start_time_unix_nano = nanos(now.unwrap_or_default());
+        message.start_time_unix_nano = quorate_net::unix_time_ns().unsigned_abs();
         Self::new(Some(queue), scope, name, message)
     }
 

@@ -1,5 +1,4 @@
 //! Converts the configuration to the settings of the member.
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_core::{Settings, Thresholds, has_new_history};
 use quorate_net::ms;
@@ -39,10 +38,6 @@ pub(crate) fn member_settings(
 ) -> Result<Settings, StartError> {
     let opened = &dir.opened;
     let is_shadow = dir.shadow.is_some();
-    let unix = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    let unix_ns = u64::try_from(unix.as_nanos() & u128::from(u64::MAX)).unwrap_or(0);
     Ok(Settings {
         member_id: opened.member_id,
         cluster_id: opened.cluster_id,
@@ -77,8 +72,8 @@ pub(crate) fn member_settings(
                 quorate_core::AutoCompaction::Revision { retention }
             }
         },
-        seed: unix_ns ^ opened.member_id.0,
-        start_unix_ms: ms(unix),
+        seed: quorate_net::unix_time_ns().unsigned_abs() ^ opened.member_id.0,
+        start_unix_ms: quorate_net::unix_time_ms(),
         batch_bytes: BATCH_BYTES,
         strict_reconfig_check: config.strict_reconfig_check,
         downgrade_check_ms: ms(config.downgrade_check_time),

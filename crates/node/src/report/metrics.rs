@@ -1,6 +1,6 @@
 //! Metrics of the node's own threads.
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use quorate_backend::Sizes;
 use quorate_core::{Stopwatch, humanized};
@@ -88,8 +88,7 @@ impl CompactionTimer {
         let took = self.started.elapsed();
         compaction.total.observe(took.as_secs_f64() * 1e3);
         compaction.rows.add(summary.deleted_rows);
-        let now = SystemTime::now().duration_since(UNIX_EPOCH);
-        let now_s = now.unwrap_or_default().as_secs();
+        let now_s = quorate_net::unix_time_ms() / 1_000;
         compaction.last_unix_s.set(now_s);
         tracing::info!(
             "compact-revision" = summary.revision,

@@ -17,7 +17,6 @@ use super::response::{HttpResponse, error, method_not_allowed, with_content};
 use super::route::{read_body, set_connection_close};
 use crate::headers::CLUSTER_ID;
 use crate::json;
-use crate::outbound::now_ns;
 use crate::shared::Shared;
 use crate::{Error, RejectReason};
 
@@ -37,7 +36,7 @@ const PROTOBUF: &str = "application/protobuf";
 
 /// Handles `/raft/probing`: returns the current time.
 pub(super) fn probing() -> HttpResponse {
-    let text = json::write_probe(now_ns());
+    let text = json::write_probe(quorate_net::unix_time_ns());
     with_content(StatusCode::OK, "text/plain; charset=utf-8", text)
 }
 

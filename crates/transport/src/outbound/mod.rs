@@ -22,6 +22,6 @@ pub(crate) use extensions::{
 pub(crate) use identify::{member_at, responds_like_a_member};
 pub(crate) use pipeline::{PIPELINE_CONNECTIONS, Pipeline, run_pipeline};
 pub(crate) use pool::{DialOptions, Pool};
-pub(crate) use probe::{now_ns, run_probe};
+pub(crate) use probe::run_probe;
 pub(crate) use snapshot::SnapshotSender;
 pub(crate) use stream::run_stream;

@@ -1,6 +1,6 @@
 //! Measures the round-trip time to a peer and the difference between the clocks.
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode};
@@ -96,16 +96,8 @@ pub(super) async fn probe(shared: &Shared, url: &PeerUrl) -> Result<(Duration, i
     let peer_time_ns = json::parse_probe(&reply.body).ok_or(Error::Malformed("probe response"))?;
     // The peer has read its clock about half a round trip ago.
     let half_round_trip_ns = i64::try_from(round_trip.as_nanos() / 2).unwrap_or(i64::MAX);
-    let local_time_ns = now_ns().saturating_sub(half_round_trip_ns);
+    let local_time_ns = quorate_net::unix_time_ns().saturating_sub(half_round_trip_ns);
     Ok((round_trip, peer_time_ns.saturating_sub(local_time_ns)))
-}
-
-/// Returns the system time in nanoseconds since 1970.
-pub(crate) fn now_ns() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    since.map_or(0, |since| {
-        i64::try_from(since.as_nanos()).unwrap_or(i64::MAX)
-    })
 }
 
 #[cfg(test)]

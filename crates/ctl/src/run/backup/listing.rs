@@ -5,8 +5,9 @@
 //! had diverged from the other members. A *rehearsal* is a trial restore.
 
 use std::fmt::Write as _;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
+use jiff::Timestamp;
 use quorate_archive::{
     Chain, Checkpoint, Name, Standing, TimelineCatalog, TimelineRelations, selectors,
 };
@@ -299,9 +300,7 @@ impl Described<'_> {
 }
 
 fn age(time_ms: u64) -> String {
-    let now = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
+    let now = Timestamp::now().as_duration().unsigned_abs();
     let age = now.saturating_sub(Duration::from_millis(time_ms));
     duration::format(Duration::from_secs(age.as_secs()))
 }

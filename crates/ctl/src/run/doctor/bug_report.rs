@@ -3,11 +3,11 @@
 use std::fs::File;
 use std::io;
 use std::path::PathBuf;
-use std::time::UNIX_EPOCH;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures_util::future::join_all;
+use jiff::Timestamp;
 use prost::Message as _;
 use quorate_go_std::pflag::Flags;
 use quorate_insight::doctor::Report;
@@ -243,7 +243,7 @@ fn pack(file: &File, entries: &[Entry]) -> io::Result<()> {
         let mut header = tar::Header::new_gnu();
         header.set_size(text.len() as u64);
         header.set_mode(0o644);
-        header.set_mtime(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
+        header.set_mtime(Timestamp::now().as_second().unsigned_abs());
         archive.append_data(&mut header, format!("{ROOT}/{name}"), text.as_bytes())?;
     }
     archive.into_inner()?.finish().map(drop)

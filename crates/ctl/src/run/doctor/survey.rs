@@ -1,9 +1,10 @@
 //! Asks each member in the best way that works: at its own URL, through another member, or without a login.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use futures_util::future::{join_all, select_ok};
+use jiff::Timestamp;
 use prost::Message;
 use quorate_client::{
     CallError, Client, RetryPolicy, Settings, accepts_connections, http_get_response,
@@ -414,10 +415,7 @@ fn mark_connected(members: &mut [Examined], may_be_silent: impl Fn(u64) -> bool)
 }
 
 fn now_s() -> f64 {
-    SystemTime::UNIX_EPOCH
-        .elapsed()
-        .unwrap_or_default()
-        .as_secs_f64()
+    Timestamp::now().as_duration().as_secs_f64()
 }
 
 #[cfg(test)]

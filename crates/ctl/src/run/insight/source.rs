@@ -2,10 +2,11 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use jiff::Timestamp;
 use prost::Message;
 use quorate_client::{CallError, Client, RetryPolicy};
 use quorate_console::{Change, Changes, Cluster, key_text};
@@ -149,7 +150,7 @@ impl Source for Remote<'_> {
     }
 
     fn unix_time_ms(&self) -> u64 {
-        u64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
+        Timestamp::now().as_millisecond().unsigned_abs()
     }
 }
 

@@ -7,8 +7,8 @@ use std::fs::File;
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
-use std::time::{SystemTime, UNIX_EPOCH};
 
+use jiff::Timestamp;
 use quorate_client::{Client, Credentials, RetryPolicy};
 use quorate_core::quorate_auth::RootKey;
 use quorate_disk::RealDisk;
@@ -207,8 +207,5 @@ fn to_failure(error: quorate_v2::Error) -> Failure {
 }
 
 fn now_ns() -> i64 {
-    let now = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    i64::try_from(now.as_nanos()).unwrap_or(i64::MAX)
+    Timestamp::now().as_nanosecond().try_into().unwrap_or(0)
 }

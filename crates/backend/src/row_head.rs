@@ -5,6 +5,8 @@
 
 use std::ops::Range;
 
+use prost::encoding::decode_varint;
+
 /// Bytes of values in a full chunk. With redb's 16 bytes for a leaf of one row, it fills four pages exactly.
 pub(crate) const CHUNK_BYTES: usize = (16 << 10) - 16;
 
@@ -138,47 +140,32 @@ pub(crate) fn key_of(record: &[u8]) -> &[u8] {
 }
 
 /// Returns the content of the first field of a record, if that is a complete key field.
-fn first_field_if_key(record: &[u8]) -> Option<&[u8]> {
-    let mut at = 0;
-    if varint(record, &mut at)? != KEY_TAG {
+fn first_field_if_key(mut record: &[u8]) -> Option<&[u8]> {
+    if decode_varint(&mut record).ok()? != KEY_TAG {
         return None;
     }
-    let len = usize::try_from(varint(record, &mut at)?).ok()?;
-    record.get(at..)?.get(..len)
+    let len = usize::try_from(decode_varint(&mut record).ok()?).ok()?;
+    record.get(..len)
 }
 
 /// Returns the byte range of the value field of an encoded `KeyValue`, with its tag and length. Returns `None` if the record
 /// has no value or cannot be parsed.
 fn value_field(record: &[u8]) -> Option<Range<usize>> {
-    let mut at = 0;
+    let mut rest = record;
     loop {
-        let start = at;
-        let tag = varint(record, &mut at)?;
-        let value_or_len = varint(record, &mut at)?;
+        let start = record.len() - rest.len();
+        let tag = decode_varint(&mut rest).ok()?;
+        let value_or_len = decode_varint(&mut rest).ok()?;
         let wire_type = tag & 0b111;
         match wire_type {
             WIRE_VARINT => {}
-            WIRE_BYTES => at = at.checked_add(usize::try_from(value_or_len).ok()?)?,
+            WIRE_BYTES => rest = rest.get(usize::try_from(value_or_len).ok()?..)?,
             _ => return None,
         }
         if tag == VALUE_TAG {
-            return (at <= record.len()).then_some(start..at);
+            return Some(start..record.len() - rest.len());
         }
     }
-}
-
-/// Decodes the varint at offset `at`, and moves `at` past it. Returns `None` if it is cut off or too long.
-fn varint(bytes: &[u8], at: &mut usize) -> Option<u64> {
-    let mut value = 0;
-    for shift in (0..63).step_by(7) {
-        let byte = *bytes.get(*at)?;
-        *at += 1;
-        value |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(value);
-        }
-    }
-    None
 }
 
 #[cfg(test)]

@@ -439,26 +439,12 @@ impl MessageBuilder {
 }
 
 /// Encodes the tag and the varint length of a length-delimited field. Returns a buffer and the number of bytes used in it.
-fn encode_field_header(tag: u8, mut len: usize) -> ([u8; OWN_BYTES_MAX], usize) {
-    const CONTINUES: u8 = 0x80;
+fn encode_field_header(tag: u8, len: usize) -> ([u8; OWN_BYTES_MAX], usize) {
     let mut header = [0; OWN_BYTES_MAX];
     header[0] = tag;
-    let mut header_len = 1;
     // The length always fits: a field of 4 GiB would not fit a message.
-    while header_len < OWN_BYTES_MAX {
-        // Each byte has seven bits of the length, the lowest first.
-        let [low, ..] = len.to_le_bytes();
-        len >>= 7;
-        header[header_len] = if len == 0 {
-            low & !CONTINUES
-        } else {
-            low | CONTINUES
-        };
-        header_len += 1;
-        if len == 0 {
-            break;
-        }
-    }
+    prost::encoding::encode_varint(len as u64, &mut &mut header[1..]);
+    let header_len = 1 + prost::length_delimiter_len(len);
     (header, header_len)
 }
 

@@ -1,4 +1,5 @@
 //! The wire format of protobuf.
+use prost::encoding::decode_varint;
 
 #[derive(Clone, Copy)]
 pub(crate) struct Field<'a> {
@@ -26,14 +27,14 @@ impl<'a> Fields<'a> {
 
     /// Reads the next field. Returns `None` if it is truncated, or has the number 0 or an unsupported wire type.
     fn field(&mut self) -> Option<Field<'a>> {
-        let tag = self.varint()?;
+        let tag = decode_varint(&mut self.0).ok()?;
         let number = tag >> 3;
         let wire_type = tag & 7;
         let value = match wire_type {
-            0 => Value::Varint(self.varint()?.cast_signed()),
+            0 => Value::Varint(decode_varint(&mut self.0).ok()?.cast_signed()),
             1 => Value::Fixed64(u64::from_le_bytes(self.take_array()?)),
             2 => {
-                let len = usize::try_from(self.varint()?).ok()?;
+                let len = usize::try_from(decode_varint(&mut self.0).ok()?).ok()?;
                 Value::Bytes(self.0.split_off(..len)?)
             }
             5 => Value::Fixed32(u32::from_le_bytes(self.take_array()?)),
@@ -44,18 +45,6 @@ impl<'a> Fields<'a> {
 
     fn take_array<const N: usize>(&mut self) -> Option<[u8; N]> {
         self.0.split_off(..N)?.try_into().ok()
-    }
-
-    fn varint(&mut self) -> Option<u64> {
-        let mut value = 0;
-        for shift in (0..64).step_by(7) {
-            let byte = *self.0.split_off_first()?;
-            value |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                return Some(value);
-            }
-        }
-        None
     }
 }
 

@@ -1,10 +1,11 @@
 //! Reading of a range in chunks, for `RangeStream`.
 
 use bytes::Bytes;
+use prost::encoding::encoded_len_varint;
 use quorate_proto::etcdserverpb::RangeRequest;
 
 use crate::range::{CountMode, RangeResult};
-use crate::record::{Record, number_len, varint_len};
+use crate::record::{Record, number_len};
 use crate::view::ReadLimit;
 use crate::{Error, Reader, Revision};
 
@@ -264,7 +265,7 @@ fn response_bytes(result: &RangeResult) -> usize {
 
 /// Returns the encoded length of a field with a message of `len` bytes: its tag, its length and the message.
 fn field_len(len: usize) -> usize {
-    1 + varint_len(len as u64) + len
+    1 + encoded_len_varint(len as u64) + len
 }
 
 #[cfg(test)]

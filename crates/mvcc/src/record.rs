@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
 use quorate_backend::Revision;
 
 use crate::Error;
@@ -151,14 +152,8 @@ pub(crate) fn key_offsets(key_len: usize) -> Range<usize> {
     if key_len == 0 {
         return 0..0;
     }
-    let start = 1 + varint_len(key_len as u64);
+    let start = 1 + encoded_len_varint(key_len as u64);
     start..start + key_len
-}
-
-/// Returns the encoded length of a varint in bytes.
-pub(crate) fn varint_len(value: u64) -> usize {
-    let bits = u64::BITS - (value | 1).leading_zeros();
-    bits.div_ceil(7) as usize
 }
 
 /// Returns the encoded length of a bytes field with its tag; 0 if it is empty and so left out.
@@ -166,7 +161,7 @@ fn bytes_len(bytes: &[u8]) -> usize {
     if bytes.is_empty() {
         0
     } else {
-        1 + varint_len(bytes.len() as u64) + bytes.len()
+        1 + encoded_len_varint(bytes.len() as u64) + bytes.len()
     }
 }
 
@@ -175,7 +170,7 @@ pub(crate) fn key_parts_len(key: KeyParts<'_>) -> usize {
     let (prefix, rest) = key;
     match prefix.len() + rest.len() {
         0 => 0,
-        len => 1 + varint_len(len as u64) + len,
+        len => 1 + encoded_len_varint(len as u64) + len,
     }
 }
 
@@ -184,8 +179,8 @@ fn put_key_parts(out: &mut Vec<u8>, key: KeyParts<'_>) {
     let (prefix, rest) = key;
     let len = prefix.len() + rest.len();
     if len > 0 {
-        put_varint(out, u64::from(KEY) << 3 | WIRE_BYTES);
-        put_varint(out, len as u64);
+        encode_varint(u64::from(KEY) << 3 | WIRE_BYTES, out);
+        encode_varint(len as u64, out);
         out.extend_from_slice(prefix);
         out.extend_from_slice(rest);
     }
@@ -196,15 +191,15 @@ pub(crate) fn number_len(value: i64) -> usize {
     if value == 0 {
         0
     } else {
-        1 + varint_len(value.cast_unsigned())
+        1 + encoded_len_varint(value.cast_unsigned())
     }
 }
 
 /// Appends a Protobuf bytes field, unless it is empty.
 fn put_bytes(out: &mut Vec<u8>, field: u32, bytes: &[u8]) {
     if !bytes.is_empty() {
-        put_varint(out, u64::from(field) << 3 | WIRE_BYTES);
-        put_varint(out, bytes.len() as u64);
+        encode_varint(u64::from(field) << 3 | WIRE_BYTES, out);
+        encode_varint(bytes.len() as u64, out);
         out.extend_from_slice(bytes);
     }
 }
@@ -212,35 +207,17 @@ fn put_bytes(out: &mut Vec<u8>, field: u32, bytes: &[u8]) {
 /// Appends a Protobuf varint field, unless its value is 0.
 fn put_number(out: &mut Vec<u8>, field: u32, value: i64) {
     if value != 0 {
-        put_varint(out, u64::from(field) << 3 | WIRE_VARINT);
-        put_varint(out, value.cast_unsigned());
+        encode_varint(u64::from(field) << 3 | WIRE_VARINT, out);
+        encode_varint(value.cast_unsigned(), out);
     }
-}
-
-fn put_varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value.to_le_bytes()[0] | 0x80);
-        value >>= 7;
-    }
-    out.push(value.to_le_bytes()[0]);
 }
 
 /// Decodes the varint at offset `at`, and moves `at` past it. Returns `None` if it is cut off or too large.
 fn varint(bytes: &[u8], at: &mut usize) -> Option<u64> {
-    let mut value = 0_u64;
-    for shift in (0..64).step_by(7) {
-        let byte = *bytes.get(*at)?;
-        *at += 1;
-        // The tenth byte has only one valid bit. Like etcd's decoder, this rejects larger values.
-        if shift == 63 && byte > 1 {
-            return None;
-        }
-        value |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(value);
-        }
-    }
-    None
+    let mut rest = bytes.get(*at..)?;
+    let value = decode_varint(&mut rest).ok()?;
+    *at = bytes.len() - rest.len();
+    Some(value)
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ mod header;
 mod streamed;
 
 use bytes::Bytes;
+use prost::encoding::encoded_len_varint;
 use quorate_frontend::Message;
 use quorate_frontend::message::MessageBuilder;
 use quorate_mvcc::{OpResult, RangeResult, TxnResult, WatchResponse};
@@ -50,24 +51,22 @@ mod tag {
     pub(super) const WATCH_FRAGMENT: u8 = varint(7);
 }
 
-/// Returns the encoded length of a varint.
-const fn varint_len(value: u64) -> usize {
-    // A varint has one byte for each seven bits begun. For up to 64 bits, 9/64 is close enough to 1/7.
-    ((value | 1).ilog2() as usize * 9 + 73) / 64
-}
-
 fn unsigned(value: i64) -> u64 {
     value.cast_unsigned()
 }
 
 /// Returns the encoded length of a varint field, which is left out if it is 0.
 fn number_len(value: u64) -> usize {
-    if value == 0 { 0 } else { 1 + varint_len(value) }
+    if value == 0 {
+        0
+    } else {
+        1 + encoded_len_varint(value)
+    }
 }
 
 /// Returns the encoded length of a length-delimited field.
 fn field_len(len: usize) -> usize {
-    1 + varint_len(to_u64(len)) + len
+    1 + encoded_len_varint(to_u64(len)) + len
 }
 
 fn to_u64(len: usize) -> u64 {

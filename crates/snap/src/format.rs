@@ -2,6 +2,7 @@
 
 use crate::Damage;
 use bytes::Bytes;
+use prost::encoding::decode_varint;
 use std::ffi::OsStr;
 use std::fmt;
 
@@ -201,28 +202,16 @@ fn checksum(prefix: &[u8], rest: &[u8]) -> u32 {
 fn has_etcd_format(bytes: &[u8]) -> bool {
     const CRC_TAG: u8 = 0x08;
     const DATA_TAG: u8 = 0x12;
-    let Some(([CRC_TAG], rest)) = bytes.split_first_chunk() else {
+    let Some(([CRC_TAG], mut rest)) = bytes.split_first_chunk() else {
         return false;
     };
-    let Some((_crc, rest)) = varint(rest) else {
+    let Ok(_crc) = decode_varint(&mut rest) else {
         return false;
     };
-    let Some(([DATA_TAG], rest)) = rest.split_first_chunk() else {
+    let Some(([DATA_TAG], mut rest)) = rest.split_first_chunk() else {
         return false;
     };
-    varint(rest).is_some_and(|(len, data)| u64::try_from(data.len()) == Ok(len))
-}
-
-/// Decodes a varint of at most nine bytes. Returns it with the bytes that follow.
-fn varint(bytes: &[u8]) -> Option<(u64, &[u8])> {
-    let mut value = 0;
-    for (position, byte) in bytes.iter().enumerate().take(9) {
-        value |= u64::from(byte & 0x7f) << (7 * position);
-        if byte & 0x80 == 0 {
-            return Some((value, bytes.get(position + 1..)?));
-        }
-    }
-    None
+    decode_varint(&mut rest).is_ok_and(|len| len == rest.len() as u64)
 }
 
 #[cfg(test)]

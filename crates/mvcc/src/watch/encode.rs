@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use bytes::{BufMut, Bytes, BytesMut};
+use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
 
 use super::deferred::DeferredEvents;
 use super::history::History;
@@ -232,7 +233,7 @@ impl BatchBuilder {
         let kv_len = match event.kind {
             EventKind::Put => event.record.len(),
             EventKind::Delete => {
-                let mod_revision_len = 1 + varint_len(event.revision.main.cast_unsigned());
+                let mod_revision_len = 1 + encoded_len_varint(event.revision.main.cast_unsigned());
                 field_len(event.key.len()) + mod_revision_len
             }
         };
@@ -254,7 +255,7 @@ impl BatchBuilder {
                 put_len(&mut self.bytes, KV_KEY, event.key.len());
                 self.bytes.put_slice(&event.key);
                 self.bytes.put_u8(KV_MOD_REVISION);
-                put_varint(&mut self.bytes, event.revision.main.cast_unsigned());
+                encode_varint(event.revision.main.cast_unsigned(), &mut self.bytes);
             }
         }
         if let Some(prev) = prev {
@@ -290,46 +291,22 @@ impl BatchBuilder {
 
 /// Returns the start and the end of the content of the first length-delimited field, or `None` if `bytes` is empty.
 fn next_field(bytes: &[u8]) -> Option<(usize, usize)> {
-    if bytes.is_empty() {
-        return None;
-    }
     // The length is a varint after the one-byte tag.
-    let mut at = 1;
-    let mut len = 0;
-    let mut shift = 0;
-    loop {
-        let byte = bytes[at];
-        at += 1;
-        len |= usize::from(byte & 0x7f) << shift;
-        shift += 7;
-        if byte < 0x80 {
-            return Some((at, at + len));
-        }
-    }
+    let mut rest = bytes.get(1..)?;
+    let len = usize::try_from(decode_varint(&mut rest).ok()?).ok()?;
+    let at = bytes.len() - rest.len();
+    Some((at, at + len))
 }
 
 /// Returns the length of a length-delimited field with a one-byte tag.
 fn field_len(content_len: usize) -> usize {
-    1 + varint_len(content_len as u64) + content_len
-}
-
-fn varint_len(number: u64) -> usize {
-    // Each byte holds seven bits, and there is at least one byte.
-    (70 - (number | 1).leading_zeros() as usize) / 7
+    1 + encoded_len_varint(content_len as u64) + content_len
 }
 
 /// Appends the tag and the length of a length-delimited field.
 fn put_len(bytes: &mut BytesMut, tag: u8, len: usize) {
     bytes.put_u8(tag);
-    put_varint(bytes, len as u64);
-}
-
-fn put_varint(bytes: &mut BytesMut, mut number: u64) {
-    while number >= 0x80 {
-        bytes.put_u8((number & 0x7f) as u8 | 0x80);
-        number >>= 7;
-    }
-    bytes.put_u8((number & 0x7f) as u8);
+    encode_varint(len as u64, bytes);
 }
 
 #[cfg(test)]
@@ -446,24 +423,5 @@ mod tests {
             revisions(1),
             vec![vec![2], vec![3], vec![4], vec![5], vec![6], vec![7]]
         );
-    }
-
-    #[test]
-    fn varint_lengths_equal_those_of_protobuf() {
-        for number in [
-            0,
-            1,
-            127,
-            128,
-            16_383,
-            16_384,
-            u64::from(u32::MAX),
-            u64::MAX,
-        ] {
-            assert_eq!(
-                varint_len(number),
-                prost::encoding::encoded_len_varint(number)
-            );
-        }
     }
 }

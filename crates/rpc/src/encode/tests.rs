@@ -247,8 +247,8 @@ proptest! {
     fn varint_len_matches_encoded_length(value in any::<u64>(), shift in 0_u32..64) {
         let value = value >> shift;
         let mut out = MessageBuilder::with_capacity(16);
-        out.begin(varint_len(value));
+        out.begin(encoded_len_varint(value));
         out.put_varint(value);
-        prop_assert_eq!(out.finish().body_len(), varint_len(value));
+        prop_assert_eq!(out.finish().body_len(), encoded_len_varint(value));
     }
 }

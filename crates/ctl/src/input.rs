@@ -86,19 +86,23 @@ fn without_mark(mut text: Vec<u8>) -> Vec<u8> {
 
 /// Returns the input as UTF-8. An input that begins with a UTF-16 byte order mark is read to its end and converted. Any
 /// other input is passed on unchanged as it arrives, since keys and values need not be text.
-fn as_utf8(input: impl io::Read + 'static) -> io::Result<Box<dyn BufRead>> {
+pub(crate) fn as_utf8(input: impl io::Read + 'static) -> io::Result<Box<dyn BufRead>> {
     let mut input = io::BufReader::new(input);
-    match input.fill_buf()?.first() {
-        None => Ok(Box::new(io::empty())),
-        // No text in UTF-8 begins with one of these bytes.
-        Some(0xfe | 0xff) => {
+    match input.fill_buf()? {
+        [] => Ok(Box::new(io::empty())),
+        start if is_utf16(start) => {
             let mut bytes = Vec::new();
             input.read_to_end(&mut bytes)?;
             let text = quorate_config::decode_text(&bytes)?;
             Ok(Box::new(io::Cursor::new(text)))
         }
-        Some(_) => Ok(Box::new(input)),
+        _ => Ok(Box::new(input)),
     }
+}
+
+/// Returns true if a text begins like a byte order mark of UTF-16. No text in UTF-8 does.
+pub(crate) fn is_utf16(start: &[u8]) -> bool {
+    matches!(start, [0xfe | 0xff, ..])
 }
 
 #[cfg(test)]

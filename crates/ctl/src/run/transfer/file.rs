@@ -11,6 +11,7 @@ use quorate_insight::service::Binary;
 use serde::{Deserialize, Serialize};
 
 use crate::failure::{Failure, Outcome};
+use crate::input::{as_utf8, is_utf16};
 use crate::spool;
 
 const FORMAT: u32 = 1;
@@ -59,7 +60,6 @@ impl<T: Read + Seek> Input for T {}
 /// Reads the keys of a file, and checks it.
 pub(super) struct Reader {
     file: BufReader<Box<dyn Input>>,
-    is_utf16: bool,
     path: PathBuf,
     prefix: Vec<u8>,
     to_prefix: Option<Vec<u8>>,
@@ -73,7 +73,6 @@ impl Reader {
     pub(super) fn open(path: &Path, to_prefix: Option<Vec<u8>>) -> Outcome<Self> {
         let mut this = Self {
             file: BufReader::new(open_input(path)?),
-            is_utf16: false,
             path: path.to_owned(),
             prefix: Vec::new(),
             to_prefix,
@@ -149,8 +148,7 @@ impl Reader {
         Ok(Some((target.into(), value.into())))
     }
 
-    /// Parses the next line that is not blank, or returns `None` at the end of the file. Accepts UTF-8, and UTF-16 with
-    /// a byte order mark.
+    /// Parses the next line that is not blank, or returns `None` at the end of the file.
     fn next_line(&mut self) -> Outcome<Option<Line>> {
         loop {
             let mut bytes = Vec::new();
@@ -168,14 +166,6 @@ impl Reader {
                 .read_until(b'\n', &mut bytes);
             if read.map_err(|error| self.fault(&error.to_string()))? == 0 {
                 return Ok(None);
-            }
-            if is_first && matches!(bytes[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
-                self.is_utf16 = true;
-                bytes.drain(..2);
-            }
-            // An export is ASCII, to which UTF-16 only adds zero bytes.
-            if self.is_utf16 {
-                bytes.retain(|byte| *byte != 0);
             }
             let text = String::from_utf8_lossy(&bytes);
             let text = text.trim_start_matches('\u{feff}').trim();
@@ -196,20 +186,20 @@ impl Reader {
     }
 }
 
-/// Opens `path`, or standard input for `-`, so that it can be read twice. Input that cannot seek, such as a pipe, is
-/// copied to temporary storage.
+/// Opens `path`, or standard input for `-`, so that it can be read twice as UTF-8. Input that is in UTF-16 or cannot seek, such as a
+/// pipe, is copied to temporary storage.
 fn open_input(path: &Path) -> Outcome<Box<dyn Input>> {
+    let unreadable = |error: io::Error| Failure::error(format!("{}: {error}", path.display()));
     let mut pipe: Box<dyn Read> = Box::new(io::stdin());
     if path != Path::new("-") {
-        let mut file = File::open(path)
-            .map_err(|error| Failure::error(format!("{}: {error}", path.display())))?;
-        if file.rewind().is_ok() {
+        let mut file = BufReader::new(File::open(path).map_err(unreadable)?);
+        if file.rewind().is_ok() && !file.fill_buf().is_ok_and(is_utf16) {
             return Ok(Box::new(file));
         }
         pipe = Box::new(file);
     }
     let mut copy = spool::new();
-    io::copy(&mut pipe, &mut copy).map_err(spool::failed)?;
+    io::copy(&mut as_utf8(pipe).map_err(unreadable)?, &mut copy).map_err(spool::failed)?;
     Ok(Box::new(copy))
 }
 

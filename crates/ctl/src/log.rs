@@ -3,8 +3,9 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use jiff::Timestamp;
+use serde_json::Value;
 
-use crate::go::json::{Json, Object};
+use crate::go::json::marshal;
 use crate::terminal::print_error;
 
 static IS_CONSOLE: AtomicBool = AtomicBool::new(false);
@@ -16,40 +17,32 @@ pub(crate) fn use_console_format() {
 
 /// Writes a log line with a timestamp, `message` and `fields`.
 pub(crate) fn write(level: &str, message: &str, fields: &[(&str, &str)]) {
-    let values = fields.iter().map(|(name, text)| (*name, text as &dyn Json));
+    let values = fields
+        .iter()
+        .map(|(name, text)| (*name, Value::from(*text)));
     write_values(level, message, &values.collect::<Vec<_>>());
 }
 
 /// Writes a log line whose fields can be any JSON value: as tab-separated columns in etcdutl's format, and otherwise as
 /// one JSON object.
-pub(crate) fn write_values(level: &str, message: &str, fields: &[(&str, &dyn Json)]) {
+pub(crate) fn write_values(level: &str, message: &str, fields: &[(&str, Value)]) {
     let time = format!("{:.6}", Timestamp::now());
+    let join = |fields: &[(&str, Value)], space: &str| {
+        let pair = |(name, value): &(&str, Value)| format!("\"{name}\":{space}{}", marshal(value));
+        Vec::from_iter(fields.iter().map(pair)).join(&format!(",{space}"))
+    };
     if IS_CONSOLE.load(Ordering::Relaxed) {
-        let pairs: Vec<String> = fields
-            .iter()
-            .map(|(name, value)| format!("\"{name}\": {}", json_text(*value)))
-            .collect();
         return print_error(&format!(
             "{time}\t{level}\t{message}\t{{{}}}",
-            pairs.join(", ")
+            join(fields, " ")
         ));
     }
-    let mut line = Vec::new();
-    let mut object = Object::new(&mut line);
-    object
-        .field("level", level)
-        .field("ts", time.as_str())
-        .field("logger", "etcd-client")
-        .field("msg", message);
-    for (name, value) in fields {
-        object.field(name, *value);
-    }
-    object.end();
-    print_error(&String::from_utf8_lossy(&line));
-}
-
-fn json_text(value: &dyn Json) -> String {
-    let mut out = Vec::new();
-    value.json(&mut out);
-    String::from_utf8_lossy(&out).into_owned()
+    let head = [
+        ("level", level),
+        ("ts", &time),
+        ("logger", "etcd-client"),
+        ("msg", message),
+    ];
+    let head = head.map(|(name, text)| (name, Value::from(text)));
+    print_error(&format!("{{{}}}", join(&[&head, fields].concat(), "")));
 }

@@ -1,5 +1,7 @@
 //! JSON format: Go's JSON of the client's structs. It differs from Protobuf's JSON, and in places from the messages.
 
+use std::collections::BTreeMap;
+
 use quorate_proto::authpb::Permission;
 use quorate_proto::etcdserverpb::response_op::Response;
 use quorate_proto::etcdserverpb::{
@@ -15,30 +17,15 @@ use quorate_proto::etcdserverpb::{
     TxnResponse, WatchResponse,
 };
 use quorate_proto::mvccpb::{Event, KeyValue};
+use serde::ser::SerializeMap as _;
+use serde::{Serialize, Serializer};
 
-use super::{Backup, EndpointResult, Health, WatchOutput};
-use crate::go::json::{Json, Object, json_message};
+use super::{EndpointResult, Health, WatchOutput};
+use crate::go::json::{Go, Json, is_empty, json_message, marshal};
 
-/// Writes `value` as one line of JSON.
-pub(super) fn line(value: &impl Json, out: &mut Vec<u8>) {
-    value.json(out);
-    out.push(b'\n');
-}
-
-impl Json for Backup {
-    fn json(&self, out: &mut Vec<u8>) {
-        let mut object = Object::new(out);
-        object
-            .field("hash", &self.hash)
-            .field("revision", &self.revision)
-            .field(
-                "totalKey",
-                &u64::try_from(self.total_keys).unwrap_or(u64::MAX),
-            )
-            .field("totalSize", &self.total_bytes)
-            .field("version", &self.version);
-        object.end();
-    }
+/// Returns `value` as one line of JSON.
+pub(crate) fn line(value: &impl Serialize) -> Vec<u8> {
+    (marshal(value) + "\n").into_bytes()
 }
 
 json_message!(ResponseHeader { cluster_id "cluster_id", member_id "member_id", revision "revision", raft_term "raft_term" });
@@ -91,35 +78,49 @@ json_message!(AuthUserRevokeRoleResponse { header "header" });
 
 /// Writes each response of a transaction inside a `Response` object.
 impl Json for ResponseOp {
-    fn json(&self, out: &mut Vec<u8>) {
-        let mut inner = Vec::new();
-        let mut object = Object::new(&mut inner);
-        match &self.response {
-            Some(Response::ResponseRange(answer)) => object.field("response_range", answer),
-            Some(Response::ResponsePut(answer)) => object.field("response_put", answer),
-            Some(Response::ResponseDeleteRange(answer)) => {
-                object.field("response_delete_range", answer)
-            }
-            Some(Response::ResponseTxn(answer)) => object.field("response_txn", answer),
-            None => &mut object,
-        };
-        object.end();
-        out.extend_from_slice(b"{\"Response\":");
-        out.extend_from_slice(&inner);
-        out.push(b'}');
+    fn write<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map([("Response", OneOf(&self.response))])
     }
 }
 
-impl Json for WatchOutput {
-    fn json(&self, out: &mut Vec<u8>) {
-        Object::new(out)
-            .field("Header", &self.header)
-            .field("Events", &self.events)
-            .field("CompactRevision", &self.compact_revision)
-            .field("Canceled", &self.canceled)
-            .field("Created", &false)
-            .field("CancelReason", &self.cancel_reason)
-            .end();
+struct OneOf<'a>(&'a Option<Response>);
+
+impl Serialize for OneOf<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut object = serializer.serialize_map(None)?;
+        match self.0 {
+            Some(Response::ResponseRange(range)) => {
+                object.serialize_entry("response_range", &Go(range))?
+            }
+            Some(Response::ResponsePut(put)) => object.serialize_entry("response_put", &Go(put))?,
+            Some(Response::ResponseDeleteRange(delete)) => {
+                object.serialize_entry("response_delete_range", &Go(delete))?
+            }
+            Some(Response::ResponseTxn(txn)) => object.serialize_entry("response_txn", &Go(txn))?,
+            None => {}
+        }
+        object.end()
+    }
+}
+
+pub(super) fn watch(output: &WatchOutput) -> impl Serialize {
+    #[derive(Serialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Watch<'a> {
+        header: Go<'a, Option<ResponseHeader>>,
+        events: Go<'a, Option<Vec<Event>>>,
+        compact_revision: i64,
+        canceled: bool,
+        created: bool,
+        cancel_reason: &'a str,
+    }
+    Watch {
+        header: Go(&output.header),
+        events: Go(&output.events),
+        compact_revision: output.compact_revision,
+        canceled: output.canceled,
+        created: false,
+        cancel_reason: &output.cancel_reason,
     }
 }
 
@@ -136,112 +137,121 @@ impl WatchOutput {
     }
 }
 
-/// Writes the header's fields directly into the object.
-fn header<'a, 'b>(
-    object: &'a mut Object<'b>,
+/// A response about leases. The fields of its header stand directly in the object.
+#[derive(Serialize)]
+struct Lease<'a, T> {
+    #[serde(flatten)]
+    header: Go<'a, Option<ResponseHeader>>,
+    #[serde(flatten)]
+    fields: T,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "UPPERCASE")]
+struct Granted<'a> {
+    id: i64,
+    ttl: i64,
+    #[serde(rename = "Error", skip_serializing_if = "Option::is_none")]
+    error: Option<&'a str>,
+}
+
+pub(super) fn lease_grant(answer: &LeaseGrantResponse) -> impl Serialize {
+    let fields = Granted {
+        id: answer.id,
+        ttl: answer.ttl,
+        error: Some(&answer.error),
+    };
+    let header = Go(&answer.header);
+    Lease { header, fields }
+}
+
+pub(super) fn lease_keep_alive(answer: &LeaseKeepAliveResponse) -> impl Serialize {
+    let fields = Granted {
+        id: answer.id,
+        ttl: answer.ttl,
+        error: None,
+    };
+    let header = Go(&answer.header);
+    Lease { header, fields }
+}
+
+pub(super) fn lease_time_to_live(answer: &LeaseTimeToLiveResponse) -> impl Serialize {
+    #[derive(Serialize)]
+    #[serde(rename_all = "kebab-case")]
+    struct TimeToLive<K> {
+        id: i64,
+        ttl: i64,
+        granted_ttl: i64,
+        keys: Option<K>,
+    }
+    let fields = TimeToLive {
+        id: answer.id,
+        ttl: answer.ttl,
+        granted_ttl: answer.granted_ttl,
+        // An empty list is written as `null`, like Go's nil slice.
+        keys: (!answer.keys.is_empty()).then_some(Go(&answer.keys)),
+    };
+    let header = Go(&answer.header);
+    Lease { header, fields }
+}
+
+pub(super) fn lease_list(answer: &LeaseLeasesResponse) -> impl Serialize {
+    let fields = BTreeMap::from([("leases", Go(&answer.leases))]);
+    let header = Go(&answer.header);
+    Lease { header, fields }
+}
+
+/// A header with its IDs in hexadecimal.
+#[derive(Serialize)]
+struct HexHeader {
+    cluster_id: String,
+    member_id: String,
+    #[serde(skip_serializing_if = "is_empty")]
+    revision: i64,
+    #[serde(skip_serializing_if = "is_empty")]
+    raft_term: u64,
+}
+
+/// A member with its ID in hexadecimal.
+fn hex_member(member: &Member) -> impl Serialize + use<> {
+    #[derive(Serialize)]
+    struct HexMember {
+        #[serde(rename = "ID")]
+        id: String,
+        #[serde(flatten, serialize_with = "Json::write")]
+        others: Member,
+    }
+    HexMember {
+        id: format!("{:x}", member.id),
+        others: Member {
+            id: 0,
+            ..member.clone()
+        },
+    }
+}
+
+/// Returns a list of members, perhaps after one was `added`, with IDs in hexadecimal.
+pub(super) fn hex_members(
     header: Option<&ResponseHeader>,
-) -> &'a mut Object<'b> {
-    let header = header.cloned().unwrap_or_default();
-    object
-        .omit_empty("cluster_id", &header.cluster_id)
-        .omit_empty("member_id", &header.member_id)
-        .omit_empty("revision", &header.revision)
-        .omit_empty("raft_term", &header.raft_term)
-}
-
-pub(super) struct LeaseGrantJson<'a>(pub(super) &'a LeaseGrantResponse);
-
-impl Json for LeaseGrantJson<'_> {
-    fn json(&self, out: &mut Vec<u8>) {
-        header(&mut Object::new(out), self.0.header.as_ref())
-            .field("ID", &self.0.id)
-            .field("TTL", &self.0.ttl)
-            .field("Error", &self.0.error)
-            .end();
+    added: Option<&Member>,
+    members: &[Member],
+) -> impl Serialize {
+    #[derive(Serialize)]
+    struct HexMembers<M> {
+        header: Option<HexHeader>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        member: Option<M>,
+        members: Vec<M>,
     }
-}
-
-pub(super) struct LeaseKeepAliveJson<'a>(pub(super) &'a LeaseKeepAliveResponse);
-
-impl Json for LeaseKeepAliveJson<'_> {
-    fn json(&self, out: &mut Vec<u8>) {
-        header(&mut Object::new(out), self.0.header.as_ref())
-            .field("ID", &self.0.id)
-            .field("TTL", &self.0.ttl)
-            .end();
-    }
-}
-
-pub(super) struct LeaseTimeToLiveJson<'a>(pub(super) &'a LeaseTimeToLiveResponse);
-
-impl Json for LeaseTimeToLiveJson<'_> {
-    fn json(&self, out: &mut Vec<u8>) {
-        // An empty list of keys is written as `null`, like Go's nil slice.
-        let keys = (!self.0.keys.is_empty()).then(|| self.0.keys.clone());
-        header(&mut Object::new(out), self.0.header.as_ref())
-            .field("id", &self.0.id)
-            .field("ttl", &self.0.ttl)
-            .field("granted-ttl", &self.0.granted_ttl)
-            .field("keys", &keys)
-            .end();
-    }
-}
-
-pub(super) struct LeaseListJson<'a>(pub(super) &'a LeaseLeasesResponse);
-
-impl Json for LeaseListJson<'_> {
-    fn json(&self, out: &mut Vec<u8>) {
-        header(&mut Object::new(out), self.0.header.as_ref())
-            .field("leases", &self.0.leases)
-            .end();
-    }
-}
-
-/// Header with IDs in hexadecimal.
-struct HexHeader<'a>(&'a ResponseHeader);
-
-impl Json for HexHeader<'_> {
-    fn json(&self, out: &mut Vec<u8>) {
-        Object::new(out)
-            .field("cluster_id", &format!("{:x}", self.0.cluster_id))
-            .field("member_id", &format!("{:x}", self.0.member_id))
-            .omit_empty("revision", &self.0.revision)
-            .omit_empty("raft_term", &self.0.raft_term)
-            .end();
-    }
-}
-
-/// Member with its ID in hexadecimal.
-struct HexMember<'a>(&'a Member);
-
-impl Json for HexMember<'_> {
-    fn json(&self, out: &mut Vec<u8>) {
-        Object::new(out)
-            .field("ID", &format!("{:x}", self.0.id))
-            .omit_empty("name", &self.0.name)
-            .omit_empty("peerURLs", &self.0.peer_ur_ls)
-            .omit_empty("clientURLs", &self.0.client_ur_ls)
-            .omit_empty("isLearner", &self.0.is_learner)
-            .end();
-    }
-}
-
-fn hex_members(members: &[Member]) -> Vec<HexMember<'_>> {
-    members.iter().map(HexMember).collect()
-}
-
-/// Member list with IDs in hexadecimal.
-pub(super) struct HexMembers<'a> {
-    pub(super) header: Option<&'a ResponseHeader>,
-    pub(super) members: &'a [Member],
-}
-
-impl Json for HexMembers<'_> {
-    fn json(&self, out: &mut Vec<u8>) {
-        Object::new(out)
-            .field("header", &self.header.map(HexHeader))
-            .field("members", &hex_members(self.members))
-            .end();
+    HexMembers {
+        header: header.map(|header| HexHeader {
+            cluster_id: format!("{:x}", header.cluster_id),
+            member_id: format!("{:x}", header.member_id),
+            revision: header.revision,
+            raft_term: header.raft_term,
+        }),
+        member: added.map(hex_member),
+        members: members.iter().map(hex_member).collect(),
     }
 }
 
@@ -282,76 +292,56 @@ impl Members for MemberPromoteResponse {
     }
 }
 
-/// Response to a change of the members, with IDs in hexadecimal.
-pub(super) struct HexMemberChange<'a, M> {
-    pub(super) header: Option<&'a ResponseHeader>,
-    pub(super) message: &'a M,
+pub(super) fn endpoint_health(results: &[EndpointResult<Health>]) -> impl Serialize {
+    #[derive(Serialize)]
+    struct Endpoint<'a> {
+        endpoint: &'a str,
+        #[serde(flatten)]
+        health: &'a Health,
+    }
+    nil_if_empty(results.iter().map(|result| Endpoint {
+        endpoint: &result.endpoint,
+        health: &result.response,
+    }))
 }
 
-impl<M: Members> Json for HexMemberChange<'_, M> {
-    fn json(&self, out: &mut Vec<u8>) {
-        Object::new(out)
-            .field("header", &self.header.map(HexHeader))
-            .omit_empty("member", &self.message.added().map(HexMember))
-            .field("members", &hex_members(self.message.members()))
-            .end();
+/// Returns the responses of endpoints, each in a field with this name.
+pub(super) fn endpoint_results<T: Json>(
+    name: &'static str,
+    results: &[EndpointResult<T>],
+) -> impl Serialize {
+    #[derive(Serialize)]
+    struct Endpoint<'a, R> {
+        #[serde(rename = "Endpoint")]
+        endpoint: &'a str,
+        #[serde(flatten)]
+        response: BTreeMap<&'static str, R>,
     }
+    nil_if_empty(results.iter().map(|result| Endpoint {
+        endpoint: &result.endpoint,
+        response: BTreeMap::from([(name, Go(&result.response))]),
+    }))
 }
 
-pub(super) struct EndpointHealths<'a>(pub(super) &'a [EndpointResult<Health>]);
-
-impl Json for EndpointHealths<'_> {
-    fn json(&self, out: &mut Vec<u8>) {
-        list(self.0, out, |result, object| {
-            object
-                .field("endpoint", &result.endpoint)
-                .field("health", &result.response.is_healthy)
-                .field("took", &result.response.took)
-                .omit_empty("error", &result.response.error);
-        });
-    }
+/// The hash of a file.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct OfflineHash {
+    pub(super) hash: u32,
+    pub(super) hash_revision: i64,
+    pub(super) compact_revision: i64,
 }
 
-/// Responses of endpoints, and the name of the field that contains each response.
-pub(super) struct EndpointResults<'a, T>(
-    pub(super) &'static str,
-    pub(super) &'a [EndpointResult<T>],
-);
-
-impl<T: Json> Json for EndpointResults<'_, T> {
-    fn json(&self, out: &mut Vec<u8>) {
-        let Self(response_field, results) = self;
-        list(results, out, |result, object| {
-            object
-                .field("Endpoint", &result.endpoint)
-                .field(response_field, &result.response);
-        });
-    }
-}
-
-/// Writes a list with one object per item. An empty list is written like a nil slice.
-fn list<T>(items: &[T], out: &mut Vec<u8>, write: impl Fn(&T, &mut Object<'_>)) {
-    if items.is_empty() {
-        out.extend_from_slice(b"null");
-        return;
-    }
-    for (i, item) in items.iter().enumerate() {
-        out.push(if i == 0 { b'[' } else { b',' });
-        let mut object = Object::new(out);
-        write(item, &mut object);
-        object.end();
-    }
-    out.push(b']');
+fn nil_if_empty<T>(items: impl Iterator<Item = T>) -> Option<Vec<T>> {
+    Some(Vec::from_iter(items)).filter(|items| !items.is_empty())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn text(value: &impl Json) -> String {
-        let mut out = Vec::new();
-        line(value, &mut out);
-        String::from_utf8(out).unwrap()
+    fn text(value: &impl Serialize) -> String {
+        String::from_utf8(line(value)).unwrap()
     }
 
     fn header() -> Option<ResponseHeader> {
@@ -376,7 +366,7 @@ mod tests {
             ],
         };
         assert_eq!(
-            text(&answer),
+            text(&Go(&answer)),
             "{\"header\":{\"cluster_id\":1,\"member_id\":2,\"revision\":3,\"raft_term\":4},\"succeeded\":true,\
              \"responses\":[{\"Response\":{\"response_put\":{}}},{\"Response\":{}}]}\n"
         );
@@ -391,7 +381,7 @@ mod tests {
             error: String::new(),
         };
         assert_eq!(
-            text(&LeaseGrantJson(&granted)),
+            text(&lease_grant(&granted)),
             "{\"cluster_id\":1,\"member_id\":2,\"revision\":3,\"raft_term\":4,\"ID\":5,\"TTL\":6,\"Error\":\"\"}\n"
         );
         let gone = LeaseTimeToLiveResponse {
@@ -401,7 +391,7 @@ mod tests {
             ..LeaseTimeToLiveResponse::default()
         };
         assert_eq!(
-            text(&LeaseTimeToLiveJson(&gone)),
+            text(&lease_time_to_live(&gone)),
             "{\"id\":5,\"ttl\":-1,\"granted-ttl\":0,\"keys\":null}\n"
         );
     }
@@ -409,7 +399,7 @@ mod tests {
     #[test]
     fn watch_json_keeps_empty_fields() {
         assert_eq!(
-            text(&WatchOutput::default()),
+            text(&watch(&WatchOutput::default())),
             "{\"Header\":null,\"Events\":null,\"CompactRevision\":0,\"Canceled\":false,\"Created\":false,\"CancelReason\":\"\"}\n"
         );
     }
@@ -421,10 +411,7 @@ mod tests {
             ..Member::default()
         };
         assert_eq!(
-            text(&HexMembers {
-                header: header().as_ref(),
-                members: &[member]
-            }),
+            text(&hex_members(header().as_ref(), None, &[member])),
             "{\"header\":{\"cluster_id\":\"1\",\"member_id\":\"2\",\"revision\":3,\"raft_term\":4},\"members\":[{\"ID\":\"ff\"}]}\n"
         );
     }

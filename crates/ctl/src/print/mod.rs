@@ -1,7 +1,7 @@
 //! Formatting of responses, in each output format.
 
 mod fields;
-mod json;
+pub(crate) mod json;
 mod simple;
 pub(crate) mod table;
 
@@ -19,9 +19,10 @@ use quorate_proto::etcdserverpb::{
     StatusResponse, TxnResponse,
 };
 use quorate_proto::mvccpb::Event;
+use serde::Serialize;
 
 use crate::failure::{Failure, Outcome};
-use crate::go::json::{Json, Object};
+use crate::go::json::{Go, Json};
 use crate::terminal::escape_name;
 
 /// Output format.
@@ -63,20 +64,24 @@ pub(crate) struct EndpointResult<T> {
 }
 
 /// Health of an endpoint.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize)]
 pub(crate) struct Health {
+    #[serde(rename = "health")]
     pub(crate) is_healthy: bool,
     pub(crate) took: String,
     /// Error text; empty if the endpoint is healthy.
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) error: String,
 }
 
 /// Summary of a backup.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Backup {
     pub(crate) hash: u32,
     pub(crate) revision: i64,
+    #[serde(rename = "totalKey")]
     pub(crate) total_keys: usize,
+    #[serde(rename = "totalSize")]
     pub(crate) total_bytes: u64,
     /// Storage version; empty if there is none.
     pub(crate) version: String,
@@ -136,13 +141,13 @@ impl Printer {
         simple: impl FnOnce(&mut Vec<u8>),
         fields: Option<&Writer<'_>>,
     ) -> Printed {
-        self.format_as(message, &message.encode_to_vec(), simple, fields)
+        self.format_as(&Go(message), &message.encode_to_vec(), simple, fields)
     }
 
     /// Works like `format_message`, but prints `value` in the JSON format and `encoded` in the Protobuf format.
     fn format_as(
         &self,
-        value: &impl Json,
+        value: &impl Serialize,
         encoded: &[u8],
         simple: impl FnOnce(&mut Vec<u8>),
         fields: Option<&Writer<'_>>,
@@ -151,7 +156,7 @@ impl Printer {
         match (self.format, fields) {
             (Format::Simple, _) => simple(&mut out),
             (Format::Fields, Some(fields)) => fields(&mut out),
-            (Format::Json, _) => json::line(value, &mut out),
+            (Format::Json, _) => out = json::line(value),
             (Format::Protobuf, _) => out.extend_from_slice(encoded),
             (Format::Fields | Format::Table, _) => return Err(self.unsupported()),
         }
@@ -192,7 +197,7 @@ impl Printer {
 
     pub(crate) fn watch(&self, answer: &WatchOutput) -> Printed {
         self.format_as(
-            answer,
+            &json::watch(answer),
             &answer.to_message().encode_to_vec(),
             |out| simple::watch(self, answer, out),
             Some(&|out| fields::watch(self, answer, out)),
@@ -201,7 +206,7 @@ impl Printer {
 
     pub(crate) fn lease_grant(&self, answer: &LeaseGrantResponse) -> Printed {
         self.format_as(
-            &json::LeaseGrantJson(answer),
+            &json::lease_grant(answer),
             &header_bytes(answer.header.as_ref()),
             |out| simple::lease_grant(answer, out),
             Some(&|out| fields::lease(self, answer.header.as_ref(), answer.id, answer.ttl, out)),
@@ -210,7 +215,7 @@ impl Printer {
 
     pub(crate) fn lease_keep_alive(&self, answer: &LeaseKeepAliveResponse) -> Printed {
         self.format_as(
-            &json::LeaseKeepAliveJson(answer),
+            &json::lease_keep_alive(answer),
             &header_bytes(answer.header.as_ref()),
             |out| simple::lease_keep_alive(answer, out),
             Some(&|out| fields::lease(self, answer.header.as_ref(), answer.id, answer.ttl, out)),
@@ -224,7 +229,7 @@ impl Printer {
         keys: bool,
     ) -> Printed {
         self.format_as(
-            &json::LeaseTimeToLiveJson(answer),
+            &json::lease_time_to_live(answer),
             &header_bytes(answer.header.as_ref()),
             |out| simple::lease_time_to_live(answer, keys, out),
             Some(&|out| fields::lease_time_to_live(self, answer, out)),
@@ -233,7 +238,7 @@ impl Printer {
 
     pub(crate) fn lease_list(&self, answer: &LeaseLeasesResponse) -> Printed {
         self.format_as(
-            &json::LeaseListJson(answer),
+            &json::lease_list(answer),
             &header_bytes(answer.header.as_ref()),
             |out| simple::lease_list(answer, out),
             Some(&|out| fields::lease_list(self, answer, out)),
@@ -326,13 +331,8 @@ impl Printer {
             return Ok(table::render(&table::MEMBER_HEADS, &table::members(answer)));
         }
         if self.format == Format::Json && self.hex {
-            let mut out = Vec::new();
-            let members = json::HexMembers {
-                header: answer.header.as_ref(),
-                members: &answer.members,
-            };
-            json::line(&members, &mut out);
-            return Ok(out);
+            let members = json::hex_members(answer.header.as_ref(), None, &answer.members);
+            return Ok(json::line(&members));
         }
         let simple = |out: &mut Vec<u8>| simple::rows(&table::members(answer), out);
         self.format_message(
@@ -348,13 +348,12 @@ impl Printer {
         change: &MemberChange<'_, M>,
     ) -> Printed {
         if self.format == Format::Json && self.hex {
-            let mut out = Vec::new();
-            let change = json::HexMemberChange {
-                header: change.header,
-                message: change.message,
-            };
-            json::line(&change, &mut out);
-            return Ok(out);
+            let members = json::hex_members(
+                change.header,
+                change.message.added(),
+                change.message.members(),
+            );
+            return Ok(json::line(&members));
         }
         let simple = |out: &mut Vec<u8>| out.extend_from_slice(change.line.as_bytes());
         self.format_message(change.message, simple, None)
@@ -365,7 +364,7 @@ impl Printer {
         match self.format {
             Format::Simple => simple::endpoint_health(answers, &mut out),
             Format::Fields => fields::endpoint_health(answers, &mut out),
-            Format::Json => json::line(&json::EndpointHealths(answers), &mut out),
+            Format::Json => out = json::line(&json::endpoint_health(answers)),
             Format::Table => {
                 return Ok(table::render(&table::HEALTH_HEADS, &table::health(answers)));
             }
@@ -379,7 +378,7 @@ impl Printer {
         match self.format {
             Format::Simple => simple::rows(&table::status(answers), &mut out),
             Format::Fields => fields::endpoint_status(self, answers, &mut out),
-            Format::Json => json::line(&json::EndpointResults("Status", answers), &mut out),
+            Format::Json => out = json::line(&json::endpoint_results("Status", answers)),
             Format::Table => {
                 return Ok(table::render(&table::STATUS_HEADS, &table::status(answers)));
             }
@@ -393,7 +392,7 @@ impl Printer {
         match self.format {
             Format::Simple => simple::rows(&table::hash_kv(answers), &mut out),
             Format::Fields => fields::endpoint_hash_kv(self, answers, &mut out),
-            Format::Json => json::line(&json::EndpointResults("HashKV", answers), &mut out),
+            Format::Json => out = json::line(&json::endpoint_results("HashKV", answers)),
             Format::Table => {
                 return Ok(table::render(&table::HASH_HEADS, &table::hash_kv(answers)));
             }
@@ -407,7 +406,7 @@ impl Printer {
         match self.format {
             Format::Simple => simple::rows(&[table::backup(backup)], &mut out),
             Format::Fields => fields::backup_status(backup, &mut out),
-            Format::Json => json::line(backup, &mut out),
+            Format::Json => out = json::line(backup),
             Format::Table => {
                 return Ok(table::render(
                     &table::BACKUP_HEADS,
@@ -437,12 +436,11 @@ impl Printer {
                 out.extend_from_slice(text.as_bytes());
             }
             Format::Json => {
-                Object::new(&mut out)
-                    .field("hash", &hash.hash)
-                    .field("hashRevision", &hash.hash_revision)
-                    .field("compactRevision", &hash.compact_revision)
-                    .end();
-                out.push(b'\n');
+                out = json::line(&json::OfflineHash {
+                    hash: hash.hash,
+                    hash_revision: hash.hash_revision,
+                    compact_revision: hash.compact_revision,
+                });
             }
             Format::Table => {
                 out = table::render(&["HASH", "HASH REVISION", "COMPACT REVISION"], &[row])

@@ -12,9 +12,10 @@ use quorate_disk::{Disk, PinnedDisk, RealDisk};
 use quorate_etcd_data::{
     Directories, Error, Format, Inspection, KeptFiles, MemberState, Salvaged, StartAction,
 };
+use serde::Serialize;
 
 use crate::failure::{Failure, Outcome, exit_status};
-use crate::go::json::{Json, Object};
+use crate::print::json;
 use crate::run::Invocation;
 use crate::terminal::{escape_line, print};
 
@@ -29,7 +30,7 @@ pub(super) fn inspect(invocation: &Invocation) -> Outcome {
     let inspection = quorate_etcd_data::inspect(&disk(), &dirs).map_err(failure)?;
     match &invocation.flags.string("write-out")[..] {
         "simple" => print(describe(&inspection).as_bytes()),
-        "json" => print(&to_json(&inspection)),
+        "json" => print(&json::line(&InspectionJson::of(&inspection))),
         _ => return Err(Failure::bad_feature("unsupported output format")),
     }
     let can_start = matches!(inspection.start, Ok(_) | Err(Error::InUse(_)));
@@ -381,66 +382,106 @@ fn describe(inspection: &Inspection) -> String {
     lines.into_iter().map(line).collect()
 }
 
-fn to_json(inspection: &Inspection) -> Vec<u8> {
-    let mut out = Vec::new();
-    let mut object = Object::new(&mut out);
-    object.field("format", format_name(inspection.format));
-    if let Some(state) = &inspection.state {
-        add_state(&mut object, state);
-    }
-    if let Some(bytes) = inspection.etcd_database_bytes {
-        object
-            .field("etcdDatabaseSize", &bytes)
-            .field("etcdQuota", &etcd_quota_bytes(bytes));
-    }
-    if !inspection.damage.is_empty() {
-        object.field("damage", &inspection.damage);
-    }
-    let (word, text) = start_action(&inspection.start);
-    object
-        .field("databaseSize", &inspection.database_bytes)
-        .field("logSize", &inspection.log_bytes)
-        .field("kept", &inspection.kept)
-        .field("start", word)
-        .field("startDetail", &text)
-        .end();
-    out.push(b'\n');
-    out
+/// The output of `data inspect -w json`.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct InspectionJson<'a> {
+    format: &'static str,
+    #[serde(flatten)]
+    state: Option<StateJson<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    etcd_database_size: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    etcd_quota: Option<u64>,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    damage: &'a [String],
+    database_size: u64,
+    log_size: u64,
+    kept: Vec<KeptJson>,
+    start: &'static str,
+    start_detail: String,
 }
 
-fn add_state(object: &mut Object<'_>, state: &MemberState) {
-    object
-        .field("clusterId", &state.identity.cluster_id)
-        .field("memberId", &state.identity.member_id)
-        .field("clusterVersion", &state.cluster_version)
-        .field("storageVersion", &state.storage_version)
-        .field("term", &state.hard_state.term)
-        .field("vote", &state.hard_state.vote)
-        .field("appliedIndex", &state.applied_index)
-        .field("commitIndex", &state.hard_state.commit)
-        .field("lastIndex", &state.last_index)
-        .field("revision", &state.revision)
-        .field("members", &state.members);
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct StateJson<'a> {
+    cluster_id: u64,
+    member_id: u64,
+    cluster_version: &'a str,
+    storage_version: &'a str,
+    term: u64,
+    vote: u64,
+    applied_index: u64,
+    commit_index: u64,
+    last_index: u64,
+    revision: i64,
+    members: Vec<MemberJson<'a>>,
 }
 
-impl Json for ClusterMember {
-    fn json(&self, out: &mut Vec<u8>) {
-        Object::new(out)
-            .field("ID", &self.id)
-            .field("name", &self.name)
-            .field("peerURLs", &self.peer_urls)
-            .field("clientURLs", &self.client_urls)
-            .field("isLearner", &self.is_learner)
-            .end();
+#[derive(Serialize)]
+struct MemberJson<'a> {
+    #[serde(rename = "ID")]
+    id: u64,
+    name: &'a str,
+    #[serde(rename = "peerURLs")]
+    peer_urls: &'a [String],
+    #[serde(rename = "clientURLs")]
+    client_urls: &'a [String],
+    #[serde(rename = "isLearner")]
+    is_learner: bool,
+}
+
+#[derive(Serialize)]
+struct KeptJson {
+    format: &'static str,
+    path: String,
+    size: u64,
+}
+
+impl<'a> InspectionJson<'a> {
+    fn of(inspection: &'a Inspection) -> Self {
+        let (start, start_detail) = start_action(&inspection.start);
+        let kept = |kept: &KeptFiles| KeptJson {
+            format: format_name(Some(kept.format)),
+            path: kept.path.display().to_string(),
+            size: kept.bytes,
+        };
+        Self {
+            format: format_name(inspection.format),
+            state: inspection.state.as_ref().map(StateJson::of),
+            etcd_database_size: inspection.etcd_database_bytes,
+            etcd_quota: inspection.etcd_database_bytes.map(etcd_quota_bytes),
+            damage: &inspection.damage,
+            database_size: inspection.database_bytes,
+            log_size: inspection.log_bytes,
+            kept: inspection.kept.iter().map(kept).collect(),
+            start,
+            start_detail,
+        }
     }
 }
 
-impl Json for KeptFiles {
-    fn json(&self, out: &mut Vec<u8>) {
-        Object::new(out)
-            .field("format", format_name(Some(self.format)))
-            .field("path", &*self.path.to_string_lossy())
-            .field("size", &self.bytes)
-            .end();
+impl<'a> StateJson<'a> {
+    fn of(state: &'a MemberState) -> Self {
+        let member = |member: &'a ClusterMember| MemberJson {
+            id: member.id,
+            name: &member.name,
+            peer_urls: &member.peer_urls,
+            client_urls: &member.client_urls,
+            is_learner: member.is_learner,
+        };
+        Self {
+            cluster_id: state.identity.cluster_id,
+            member_id: state.identity.member_id,
+            cluster_version: &state.cluster_version,
+            storage_version: &state.storage_version,
+            term: state.hard_state.term,
+            vote: state.hard_state.vote,
+            applied_index: state.applied_index,
+            commit_index: state.hard_state.commit,
+            last_index: state.last_index,
+            revision: state.revision,
+            members: state.members.iter().map(member).collect(),
+        }
     }
 }

@@ -15,6 +15,7 @@ use quorate_core::{
 use quorate_disk::{Disk, RealDisk};
 use quorate_etcd_data::{Directories, kept_files, link_database, to_etcd};
 use quorate_proto::ClusterId;
+use serde_json::json;
 
 use super::{check_is_plain, initial_cluster};
 use crate::failure::{Failure, Outcome};
@@ -216,11 +217,11 @@ fn log_members(restore: &RestoreConfig, cluster_id: ClusterId) {
             "info",
             "added member",
             &[
-                ("cluster-id", &format!("{:x}", cluster_id.0)),
-                ("local-member-id", &"0"),
-                ("added-peer-id", &format!("{id:x}")),
-                ("added-peer-peer-urls", urls),
-                ("added-peer-is-learner", &false),
+                ("cluster-id", json!(format!("{:x}", cluster_id.0))),
+                ("local-member-id", json!("0")),
+                ("added-peer-id", json!(format!("{id:x}"))),
+                ("added-peer-peer-urls", json!(urls)),
+                ("added-peer-is-learner", json!(false)),
             ],
         );
     }

@@ -52,8 +52,8 @@ pub(in crate::run) fn status(invocation: &Invocation) -> Outcome {
         "info",
         "etcd needs this --quota-backend-bytes or more",
         &[
-            ("size-bytes", &backup.total_bytes),
-            ("quota-backend-bytes", &quota_bytes),
+            ("size-bytes", backup.total_bytes.into()),
+            ("quota-backend-bytes", quota_bytes.into()),
         ],
     );
     Ok(())

@@ -2,6 +2,9 @@
 
 use quorate_core::humanized;
 use quorate_proto::etcdserverpb::{HashKvResponse, MemberListResponse, StatusResponse};
+use tabled::builder::Builder;
+use tabled::settings::object::Rows;
+use tabled::settings::{Alignment, Style};
 
 use super::{Backup, EndpointResult, Health};
 use crate::terminal::escape_name_text;
@@ -135,48 +138,19 @@ fn bytes(size: i64) -> String {
 
 /// Formats a table with centred headings and right-aligned cells.
 pub(crate) fn render(heads: &[&str], rows: &[Vec<String>]) -> Vec<u8> {
-    let escape_row = |row: &Vec<String>| {
-        row.iter()
-            .map(|cell| escape_name_text(cell).into_owned())
-            .collect()
-    };
-    let rows: Vec<Vec<String>> = rows.iter().map(escape_row).collect();
-    let mut widths: Vec<usize> = heads.iter().map(|head| head.chars().count()).collect();
-    for row in &rows {
-        for (width, cell) in widths.iter_mut().zip(row) {
-            *width = cell.chars().count().max(*width);
-        }
-    }
-    // The Unicode escapes in this function are box-drawing characters: these two lines, corners and junctions.
-    const HORIZONTAL: &str = "\u{2500}";
-    const VERTICAL: char = '\u{2502}';
-    // Returns a horizontal line across all columns.
-    let rule = |left: &str, junction: &str, right: &str| {
-        // A cell has a space on each side.
-        let parts: Vec<String> = widths
-            .iter()
-            .map(|width| HORIZONTAL.repeat(width + 2))
-            .collect();
-        format!("{left}{}{right}\n", parts.join(junction))
-    };
-    let mut out = rule("\u{250c}", "\u{252c}", "\u{2510}");
-    out.push(VERTICAL);
-    for (head, width) in heads.iter().zip(&widths) {
-        out += &format!(" {head:^width$} {VERTICAL}");
-    }
-    out.push('\n');
-    if !rows.is_empty() {
-        out += &rule("\u{251c}", "\u{253c}", "\u{2524}");
-    }
+    let mut builder = Builder::from_iter([heads.iter().copied()]);
     for row in rows {
-        out.push(VERTICAL);
-        for (cell, width) in row.iter().zip(&widths) {
-            out += &format!(" {cell:>width$} {VERTICAL}");
-        }
-        out.push('\n');
+        builder.push_record(row.iter().map(|cell| escape_name_text(cell)));
     }
-    out += &rule("\u{2514}", "\u{2534}", "\u{2518}");
-    out.into_bytes()
+    let mut table = builder.build();
+    match rows.is_empty() {
+        true => table.with(Style::sharp().remove_horizontals()),
+        false => table.with(Style::sharp()),
+    };
+    table
+        .with(Alignment::right())
+        .modify(Rows::first(), Alignment::center());
+    format!("{table}\n").into_bytes()
 }
 
 #[cfg(test)]

@@ -1,6 +1,9 @@
 //! Plain tables, and amounts in few characters.
 
 use quorate_core::humanized;
+use tabled::builder::Builder;
+use tabled::settings::object::Columns;
+use tabled::settings::{Alignment, Padding, Style};
 
 /// Formats rows below their headings. The first `number_columns` columns are right-aligned, and the last one is not padded.
 pub(in crate::run) fn table(
@@ -8,27 +11,15 @@ pub(in crate::run) fn table(
     number_columns: usize,
     rows: impl IntoIterator<Item = Vec<String>>,
 ) -> String {
-    let mut lines = vec![Vec::from_iter(heads.iter().map(|head| (*head).to_owned()))];
-    lines.extend(rows);
-    let column_width = |column: usize| {
-        let widths = lines.iter().map(|line| line[column].chars().count());
-        widths.max().unwrap_or(0)
-    };
-    let widths = Vec::from_iter((0..heads.len()).map(column_width));
-    let mut text = String::new();
-    for line in &lines {
-        let mut cells = Vec::new();
-        for (column, (cell, width)) in line.iter().zip(&widths).enumerate() {
-            if column < number_columns {
-                cells.push(format!("{cell:>width$}"));
-            } else {
-                cells.push(format!("{cell:<width$}"));
-            }
-        }
-        text += cells.join("  ").trim_end();
-        text.push('\n');
-    }
-    text
+    let mut builder = Builder::from_iter([heads.iter().copied()]);
+    rows.into_iter().for_each(|row| builder.push_record(row));
+    let mut table = builder.build();
+    table.with(Style::empty()).with(Padding::new(0, 2, 0, 0));
+    table.modify(Columns::new(..number_columns), Alignment::right());
+    let text = table.to_string();
+    text.lines()
+        .flat_map(|line| [line.trim_end(), "\n"])
+        .collect()
 }
 
 /// Cuts the middle out of a text that has more than `width` characters.

@@ -268,7 +268,7 @@ pub use raft_conversion::CONF_STATE_KEY;
 pub use redact::{delete_text, put_text, range_text, request_text, txn_text};
 pub use settings::{Settings, request_timeout_ms};
 pub use state_summary::{StateCapture, StateSummary};
-pub use status::{LogBeginning, MemberStatus};
+pub use status::{DriverStatus, LogBeginning, MemberStatus};
 pub use stores::{Stores, response_limit};
 pub use thresholds::Thresholds;
 pub use v2_request::V2Request;

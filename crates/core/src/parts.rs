@@ -25,7 +25,7 @@
 //!
 //! Other threads read the [`MemberStatus`](crate::MemberStatus). Most of its values, such as the applied index and the leader, are copies
 //! that their owner publishes. A few stand only there, where any part can read them. For example, `elections` sets the leader's commit
-//! index, `storage` whether a compaction runs, and the driver whether the member is a shadow.
+//! index, and `storage` whether a compaction runs. The driver writes only the [`DriverStatus`](crate::DriverStatus).
 //!
 //! [`Context`]: context::Context
 //! [`NextStep`]: next_step::NextStep

@@ -3,20 +3,22 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use parking_lot::{Mutex, MutexGuard, RwLock};
+use parking_lot::RwLock;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::{ClusterId, MemberId};
 
 use crate::Cluster;
-use crate::applied_times::AppliedTimes;
 use crate::metrics::MemberMetrics;
 use crate::promotion_metrics::PromotionMetrics;
 use crate::quota::QuotaUsage;
 use crate::state_summary::StateCapture;
 
 mod condition;
+mod driver;
 
-/// Status of a member for the API server. Only the member writes it. Any thread can read it cheaply.
+pub use self::driver::DriverStatus;
+
+/// Status of a member for the API server. Only the member writes it, apart from [`Self::driver`] and the metrics. Any thread can read it cheaply.
 #[derive(Debug)]
 pub struct MemberStatus {
     cluster_id: ClusterId,
@@ -37,23 +39,14 @@ pub struct MemberStatus {
     replaying: AtomicBool,
     long_log: AtomicBool,
     long_write: AtomicBool,
-    /// Commit index that a leader has told last. This member may lack its entries.
+    /// Commit index in the leader's last append. This member may lack its entries.
     leader_committed: AtomicU64,
-    disk_room: AtomicU64,
-    free_space: AtomicU64,
-    lagging: AtomicBool,
     damaged: AtomicBool,
-    awaits_repair: AtomicBool,
-    dispensable: AtomicBool,
-    reached: AtomicBool,
     details: RwLock<StatusDetails>,
     quota_usage: RwLock<Option<QuotaUsage>>,
-    applied_times: Mutex<AppliedTimes>,
-    scrub: Mutex<pb::ScrubStatus>,
-    wants_comparison: AtomicBool,
     read_replica: AtomicBool,
-    shadow: AtomicBool,
     leader_in_headers: AtomicBool,
+    driver: DriverStatus,
     counters: MemberMetrics,
     promotions: PromotionMetrics,
 }
@@ -84,7 +77,6 @@ struct StatusDetails {
     storage_version: Arc<str>,
     downgrade: Option<Arc<str>>,
     state_capture: Option<StateCapture>,
-    backup_warning: Option<String>,
 }
 
 impl MemberStatus {
@@ -110,24 +102,20 @@ impl MemberStatus {
             long_log: AtomicBool::new(false),
             long_write: AtomicBool::new(false),
             leader_committed: AtomicU64::new(0),
-            disk_room: AtomicU64::new(u64::MAX),
-            free_space: AtomicU64::new(u64::MAX),
-            lagging: AtomicBool::new(false),
             damaged: AtomicBool::new(false),
-            awaits_repair: AtomicBool::new(false),
-            dispensable: AtomicBool::new(false),
-            reached: AtomicBool::new(false),
             details: RwLock::new(StatusDetails::default()),
             quota_usage: RwLock::new(None),
-            applied_times: Mutex::default(),
-            scrub: Mutex::default(),
-            wants_comparison: AtomicBool::new(false),
             read_replica: AtomicBool::new(false),
-            shadow: AtomicBool::new(false),
             leader_in_headers: AtomicBool::new(false),
+            driver: DriverStatus::new(),
             counters: MemberMetrics::default(),
             promotions: PromotionMetrics::default(),
         }
+    }
+
+    /// Returns the part that the member's driver writes.
+    pub fn driver(&self) -> &DriverStatus {
+        &self.driver
     }
 
     /// Makes response headers name the leader, as etcd does from 3.8 on.
@@ -195,35 +183,6 @@ impl MemberStatus {
 
     pub(crate) fn set_state_capture(&self, capture: StateCapture) {
         self.details.write().state_capture = Some(capture);
-    }
-
-    /// Returns the times at which entries were applied. The member's driver records them, and waits for the guard.
-    pub fn applied_times(&self) -> MutexGuard<'_, AppliedTimes> {
-        self.applied_times.lock()
-    }
-
-    /// Returns the state of the scrubber. Setting `is_busy` requests a round.
-    pub fn scrub(&self) -> MutexGuard<'_, pb::ScrubStatus> {
-        self.scrub.lock()
-    }
-
-    /// Makes this member compare the states of all members when it next asks for their digests.
-    pub fn request_comparison(&self) {
-        self.wants_comparison.store(true, Ordering::Relaxed);
-    }
-
-    pub(crate) fn take_comparison_request(&self) -> bool {
-        self.wants_comparison.swap(false, Ordering::Relaxed)
-    }
-
-    /// Returns the warning about the continuous backup, if there is one.
-    pub fn backup_warning(&self) -> Option<String> {
-        self.details.read().backup_warning.clone()
-    }
-
-    /// Sets the warning about the continuous backup.
-    pub fn set_backup_warning(&self, warning: Option<String>) {
-        self.details.write().backup_warning = warning;
     }
 
     /// Returns how often a new leader became known.
@@ -364,17 +323,6 @@ impl MemberStatus {
     /// Returns true if this member was started as a read replica, even if it has become a voter.
     pub fn is_read_replica(&self) -> bool {
         self.read_replica.load(Ordering::Relaxed)
-    }
-
-    /// Makes this member a shadow, before its first tick. It then changes neither keys nor members by itself, and takes entries of
-    /// any size.
-    pub fn set_shadow(&self) {
-        self.shadow.store(true, Ordering::Relaxed);
-    }
-
-    /// Returns true if this member is the copy of another cluster.
-    pub fn is_shadow(&self) -> bool {
-        self.shadow.load(Ordering::Relaxed)
     }
 
     /// Returns true if this member is a learner that serves only the calls that one of etcd serves.

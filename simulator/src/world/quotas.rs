@@ -27,7 +27,7 @@ impl World {
         for &id in ids {
             let status = self.reachable_member(number, id).map(Member::status);
             if let Some((status, told)) = status.as_ref().zip(told) {
-                status.handle_leader_report(told);
+                status.driver().handle_leader_report(told);
             }
             usages.push((id, status.as_ref().and_then(|status| status.quota_usage())));
             conditions.push((id, status.map(|status| status.condition())));

@@ -28,7 +28,7 @@ impl World {
         };
         let status = member.status();
         let voters = || member.stores().cluster.voters();
-        status.set_awaits_repair(true);
+        status.driver().set_awaits_repair(true);
         let others = voters().map(|voter| MemberId(voter.id));
         let told = |id| Some((id, self.reachable_member(number, id)?.status().condition()));
         let others = Vec::from_iter(

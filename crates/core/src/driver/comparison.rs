@@ -240,7 +240,7 @@ impl MemberComparison {
                     return;
                 };
                 // A comparison of states may also be requested on this member, even though all digests agree.
-                check.is_requested |= status.take_comparison_request();
+                check.is_requested |= status.driver().take_comparison_request();
                 let needs_states = check.handle_digests(now_ms, &responses, &alarms);
                 if needs_states {
                     self.phase = Phase::Capturing;

@@ -97,7 +97,7 @@ impl Member {
     fn propose_periodic_requests(&mut self) {
         let mut entries = Vec::new();
         // A shadow has the leases, the history and the version of its source.
-        if !self.cx.status.is_shadow() {
+        if !self.cx.status.driver().is_shadow() {
             if self.node.is_caught_up_leader() {
                 entries = self.revoke_expired_leases();
                 self.propose_checkpoints();

@@ -81,7 +81,7 @@ impl Context {
 
     /// Returns the size of the entries that the disk has room for. On a nearly full disk the log is kept short.
     pub(crate) fn log_room_bytes(&self) -> u64 {
-        (self.status.disk_room() / DISK_ROOM_DIVISOR).max(TIGHT_LOG_BYTES)
+        (self.status.driver().disk_room() / DISK_ROOM_DIVISOR).max(TIGHT_LOG_BYTES)
     }
 
     /// Returns a caller whose deadline is one request timeout from now.

@@ -196,7 +196,7 @@ impl Leases {
         let (remaining_s, granted_s) = match time {
             None => (-1, 0),
             // Leases do not expire on a shadow, which gets their revocations from its source.
-            Some(time) if cx.status.is_shadow() => (time.granted_s, time.granted_s),
+            Some(time) if cx.status.driver().is_shadow() => (time.granted_s, time.granted_s),
             Some(time) => (time.remaining_s, time.granted_s),
         };
         let snapshot = if keys { lessor.key_snapshot(id) } else { None };

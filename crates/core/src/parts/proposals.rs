@@ -171,7 +171,7 @@ impl Proposals {
         let data = internal_raft_request::encode(id, &identity, &request, raw.as_ref());
         let request_bytes = data.len().saturating_sub(added_bytes);
         // A shadow copies the writes of another cluster, so it must accept entries of any size.
-        if request_bytes > cx.settings.max_request_bytes && !cx.status.is_shadow() {
+        if request_bytes > cx.settings.max_request_bytes && !cx.status.driver().is_shadow() {
             cx.reply(token, SubmitResult::Failed(Error::RequestTooLarge));
             return None;
         }

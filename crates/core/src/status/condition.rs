@@ -7,64 +7,16 @@ use super::MemberStatus;
 use crate::condition::{Condition, IgnoredPeer, LeaderReport};
 
 impl MemberStatus {
-    /// Sets the free space of the disk in bytes. Without a call it is unlimited.
-    pub fn set_disk_room(&self, bytes: u64) {
-        self.disk_room.store(bytes, Relaxed);
-        self.set_free_space(bytes);
-    }
-
-    /// Sets the free space of a disk that is not guarded. It limits only the entries that are kept for followers.
-    pub fn set_free_space(&self, bytes: u64) {
-        self.free_space.store(bytes, Relaxed);
-    }
-
-    pub(crate) fn free_space(&self) -> u64 {
-        self.free_space.load(Relaxed)
-    }
-
-    /// Returns the bytes of the last [`set_disk_room`](Self::set_disk_room).
-    pub fn disk_room(&self) -> u64 {
-        self.disk_room.load(Relaxed)
-    }
-
-    /// Sets the verdict of the [`LagWatchdog`](crate::LagWatchdog).
-    pub fn set_lagging(&self, is_lagging: bool) {
-        self.lagging.store(is_lagging, Relaxed);
-    }
-
     /// Returns true if the cluster has a leader with which this member does not keep up.
     pub fn is_behind(&self) -> bool {
-        self.lagging.load(Relaxed) && self.leader().0 != 0
+        self.driver.is_lagging() && self.leader().0 != 0
     }
 
     /// Returns the commit index of the cluster, as far as this member knows it.
     pub fn leader_committed(&self) -> u64 {
-        self.leader_committed.load(Relaxed).max(self.committed())
-    }
-
-    /// Sets whether this member stops for a repair as soon as the cluster can spare it.
-    pub fn set_awaits_repair(&self, awaits_repair: bool) {
-        self.awaits_repair.store(awaits_repair, Relaxed);
-    }
-
-    /// Sets whether this member is damaged, and the others can serve all clients without it.
-    pub fn set_dispensable(&self, is_dispensable: bool) {
-        self.dispensable.store(is_dispensable, Relaxed);
-    }
-
-    /// Returns the value of the last [`set_dispensable`](Self::set_dispensable).
-    pub fn is_dispensable(&self) -> bool {
-        self.dispensable.load(Relaxed)
-    }
-
-    /// Records that the running peers have reached this member at its peer URLs.
-    pub fn set_reached(&self) {
-        self.reached.store(true, Relaxed);
-    }
-
-    /// Returns true after [`set_reached`](Self::set_reached).
-    pub fn was_reached(&self) -> bool {
-        self.reached.load(Relaxed)
+        let reported = self.driver.reported_commit(self.term());
+        let appended = self.leader_committed.load(Relaxed);
+        self.committed().max(appended).max(reported)
     }
 
     /// Returns the cause while the member is [suspended](crate::Member::suspend).
@@ -90,9 +42,9 @@ impl MemberStatus {
     /// Returns the condition that this member tells the others.
     pub fn condition(&self) -> Condition {
         Condition {
-            room_bytes: self.disk_room(),
+            room_bytes: self.driver.disk_room(),
             is_damaged: self.damaged.load(Relaxed),
-            awaits_repair: self.awaits_repair.load(Relaxed),
+            awaits_repair: self.driver.awaits_repair(),
             is_behind: self.is_behind(),
             unreached: self.details.read().unreached.clone(),
         }
@@ -106,15 +58,6 @@ impl MemberStatus {
         })
     }
 
-    /// Takes in the report of a leader, unless it is of another term.
-    pub fn handle_leader_report(&self, report: LeaderReport) {
-        if report.term == self.term() {
-            self.set_leader_committed(report.committed);
-        }
-    }
-}
-
-impl MemberStatus {
     pub(crate) fn set_leader_committed(&self, index: u64) {
         self.leader_committed.store(index, Relaxed);
     }

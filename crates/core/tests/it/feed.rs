@@ -373,7 +373,7 @@ fn a_stop_keeps_the_log_that_a_reader_needs() {
 fn a_nearly_full_disk_lowers_the_limit() {
     let mut harness = serving();
     let mut feed = Feed::open(&mut harness, 1, NO_LIMIT);
-    harness.member.status().set_disk_room(8 << 20);
+    harness.member.status().driver().set_disk_room(8 << 20);
     for _ in 0..3 {
         harness.put("a", &"v".repeat(800_000));
     }

@@ -606,7 +606,7 @@ fn faults_o5_large_terms_are_exact_in_log_snapshots_and_database() {
 #[test]
 fn member_without_free_space_takes_puts() {
     let mut harness = started();
-    harness.member.status().set_disk_room(0);
+    harness.member.status().driver().set_disk_room(0);
     harness.put("a", "v");
     assert!(harness.value("a").is_some());
 }

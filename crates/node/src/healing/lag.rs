@@ -21,7 +21,7 @@ pub(crate) async fn watch(view: Arc<MemberStatus>, election_timeout_ms: u64) {
             .count();
         let has_others = voters > 1 || view.is_learner();
         let is_lagging = watchdog.check(committed, applied);
-        view.set_lagging(is_lagging && has_others);
+        view.driver().set_lagging(is_lagging && has_others);
         let is_behind = view.is_behind();
         if is_behind && !was_behind {
             tracing::warn!(

@@ -68,7 +68,8 @@ pub(crate) fn start(
     workers: &Workers,
 ) -> io::Result<SyncSender<()>> {
     let (guard, stop) = sync_channel(0);
-    cluster.view.scrub().ended_ms = notes::read(&*cluster.disk, &config.data_dir, notes::SCRUBBED);
+    cluster.view.driver().scrub().ended_ms =
+        notes::read(&*cluster.disk, &config.data_dir, notes::SCRUBBED);
     let mut scrubber = Scrubber {
         cluster: cluster.clone(),
         interval: config.healing.scrub_interval,
@@ -98,7 +99,7 @@ impl Scrubber {
         let earliest_start = Instant::now() + Duration::from_millis(delay_ms + jitter_ms);
         loop {
             self.sleep(tasks::SCRUB.period)?;
-            let mut status = view.scrub();
+            let mut status = view.driver().scrub();
             let is_due = |interval| unix_time_ms().abs_diff(status.ended_ms) >= ms(interval);
             // An operator's request sets `is_busy` too.
             if Instant::now() >= earliest_start && interval.is_some_and(is_due) {
@@ -118,9 +119,9 @@ impl Scrubber {
                 &ended_ms,
             );
             if self.cluster.leads() {
-                view.request_comparison();
+                view.driver().request_comparison();
             }
-            let mut status = view.scrub();
+            let mut status = view.driver().scrub();
             tracing::info!(
                 "read-bytes" = status.read_bytes,
                 findings = findings.len(),
@@ -136,7 +137,7 @@ impl Scrubber {
     /// Reads all files, and reacts to damage.
     fn round(&mut self) -> Result<Report, Stopped> {
         let total_bytes = self.total_bytes();
-        let mut status = self.cluster.view.scrub();
+        let mut status = self.cluster.view.driver().scrub();
         status.read_bytes = 0;
         status.total_bytes = total_bytes;
         drop(status);
@@ -257,7 +258,7 @@ impl Scrubber {
     /// Adds `read_bytes` to the scrub's progress, and sleeps at least as long as the last step took, so that the scrub
     /// uses the disk for at most half of the time.
     fn pause(&mut self, read_bytes: u64) -> Result<(), Stopped> {
-        self.cluster.view.scrub().read_bytes += read_bytes;
+        self.cluster.view.driver().scrub().read_bytes += read_bytes;
         if let Some(pass) = &self.pass {
             pass.advance(read_bytes);
         }
@@ -297,7 +298,7 @@ fn describe_effect(findings: &[Finding]) -> String {
 }
 
 pub(crate) fn render_metrics(view: &MemberStatus, text: &mut TextEncoder) {
-    let status = view.scrub().clone();
+    let status = view.driver().scrub().clone();
     for (name, value) in [
         ("quorate_scrub_findings", status.findings.len() as u64),
         ("quorate_scrub_last_time_seconds", status.ended_ms / 1_000),

@@ -66,7 +66,7 @@ impl Topics {
         match topic {
             // A shadow has no peers, and its peer port may lack the protection of its source.
             JOIN_TOPIC | REJOIN_TOPIC | RECORDS_TOPIC | ACTIVITY_TOPIC
-                if cluster.view.is_shadow() =>
+                if cluster.view.driver().is_shadow() =>
             {
                 Err(RejectReason::Other("this member is a shadow".to_owned()))
             }

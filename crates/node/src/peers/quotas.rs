@@ -30,7 +30,7 @@ const BEHIND_BIT: u8 = 4;
 /// report. The response is empty before the first tick.
 pub(crate) fn handle_quota_request(status: &MemberStatus, body: Bytes) -> Bytes {
     if let Some(report) = decode_request(body) {
-        status.handle_leader_report(report);
+        status.driver().handle_leader_report(report);
     }
     let report = status
         .quota_usage()

@@ -19,7 +19,7 @@ pub(crate) async fn wait_until_reached(cluster: ClusterClient) {
         if cluster.view.leader().0 != 0
             && !voters.any(|voter| cluster.transport.is_one_way(MemberId(voter.id)))
         {
-            return cluster.view.set_reached();
+            return cluster.view.driver().set_reached();
         }
     }
 }

@@ -68,7 +68,7 @@ impl Times {
         };
         let needs_read = self
             .keeper
-            .observe(&mut status.applied_times(), observation);
+            .observe(&mut status.driver().applied_times(), observation);
         if needs_read {
             let client = cluster.local_client.clone();
             let (sender, receiver) = oneshot::channel();

@@ -178,7 +178,7 @@ impl Starter {
                 let backend = handles.live.backend();
                 let is_damaged =
                     backend.read_failure().is_some() || backend.known_damage().is_some();
-                LastFailure::of_failure(failure, is_damaged, handles.view.disk_room() > 0)
+                LastFailure::of_failure(failure, is_damaged, handles.view.driver().disk_room() > 0)
             }
             // The files may belong to an earlier ID of this member, so it may still be able to rejoin.
             ExitReason::Removed if !has_served => LastFailure::Removed,

@@ -367,7 +367,7 @@ impl Context {
     /// Returns true if a linearizable read of keys need not call [`Self::read_index`].
     pub(crate) fn reads_at_once(&self) -> bool {
         let view = &self.handles.view;
-        view.reads_are_linearizable() && !view.is_shadow()
+        view.reads_are_linearizable() && !view.driver().is_shadow()
     }
 
     /// Waits until reads of the keys are linearizable with respect to this call. A shadow copies its keys from another

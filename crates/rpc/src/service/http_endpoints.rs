@@ -158,7 +158,7 @@ async fn check_read(context: &Context, is_serializable: bool) -> Result<(), Stri
                 return Err(Status::TIMEOUT);
             }
             context.read_index_through_raft().await?;
-            if context.handles.view.is_shadow() {
+            if context.handles.view.driver().is_shadow() {
                 context.read_index().await?;
             }
         }
@@ -299,7 +299,7 @@ async fn run_checks(
             }
         }
     }
-    if has_query_key(request, "peers") && !context.handles.view.was_reached() {
+    if has_query_key(request, "peers") && !context.handles.view.driver().was_reached() {
         lines +=
             "[-]peers failed: a running member has not reached this one at its peer URLs yet\n";
         is_ok = false;
@@ -346,7 +346,7 @@ async fn run_check(context: &Context, check: HealthCheck) -> Result<(), String> 
 /// then does damage fail a health check, so that a member which the cluster cannot do without stays ready.
 fn is_worse_than_others(context: &Context) -> bool {
     let stores = context.stores();
-    context.handles.view.is_dispensable()
+    context.handles.view.driver().is_dispensable()
         && (stores.backend.damaged_page().is_some() || !stores.damaged_keys().is_empty())
 }
 

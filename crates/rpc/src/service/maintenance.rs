@@ -60,7 +60,7 @@ pub(super) fn status(context: &Rc<Context>, call: &Call, body: Bytes) -> UnaryRe
         let identity = context.identity(&call).await?;
         if let Some(starts_round) = request.scrub {
             context.authorize(&identity, &Operation::Maintenance)?;
-            let mut scrub_status = context.handles.view.scrub();
+            let mut scrub_status = context.handles.view.driver().scrub();
             // Setting this flag requests a round.
             scrub_status.is_busy |= starts_round;
             return Ok(Message::encode(&pb::StatusResponse {
@@ -92,7 +92,10 @@ pub(super) fn warned_status_of(context: &Context) -> pb::StatusResponse {
         (view.is_behind(), BEHIND),
         (is_damaged, DAMAGE_WARNING),
         (context.withheld.protects_v2(), super::withheld::V2_WARNING),
-        (view.disk_room() < DISK_ROOM_BYTES_MIN, DISK_WARNING),
+        (
+            view.driver().disk_room() < DISK_ROOM_BYTES_MIN,
+            DISK_WARNING,
+        ),
     ];
     let status = status_of(context);
     let mut warnings = Vec::new();
@@ -101,7 +104,7 @@ pub(super) fn warned_status_of(context: &Context) -> pb::StatusResponse {
             warnings.push(text.to_owned());
         }
     }
-    warnings.extend(view.backup_warning());
+    warnings.extend(view.driver().backup_warning());
     let shadow_refusal = context.shadow.as_ref().and_then(|shadow| shadow.refusal());
     warnings.extend(shadow_refusal.map(str::to_owned));
     if let Some(cause) = view.suspension() {

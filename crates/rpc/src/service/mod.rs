@@ -169,10 +169,10 @@ fn admit(
     if view.is_restricted_learner() && !is_for_learners(method, body) {
         return Err(Status::NOT_SUPPORTED_FOR_LEARNER);
     }
-    if view.is_shadow() && !shadow::is_served(method, body) {
+    if view.driver().is_shadow() && !shadow::is_served(method, body) {
         return Err(Status::SHADOW);
     }
-    if view.is_shadow() && !shadow::reveals_no_data(method, call) {
+    if view.driver().is_shadow() && !shadow::reveals_no_data(method, call) {
         context.withheld.check_shadow()?;
     }
     if version == ClientApiVersion::Invalid {

@@ -11,7 +11,7 @@ fn lagging_member_reports_its_lag_and_keeps_serving() {
     let member = TestMember::start();
     run(async {
         let client = member.client().await;
-        member.handles.view.set_lagging(true);
+        member.handles.view.driver().set_lagging(true);
         let mut watch = client.open("/etcdserverpb.Watch/Watch").await;
         watch.send(&create(key("k")));
         assert!(watch.next::<pb::WatchResponse>().await.unwrap().created);

@@ -163,7 +163,7 @@ fn kept_segments_go_before_the_disk_is_full() {
     let mut absence = Absence::new();
     let kept = absence.segment_count();
     let status = absence.world.member(absence.leader).status();
-    status.set_free_space(100 * VALUE_BYTES as u64);
+    status.driver().set_free_space(100 * VALUE_BYTES as u64);
     absence.world.run_ms(100);
     assert!(absence.segment_count() < kept);
     assert_eq!(absence.end(), 1);

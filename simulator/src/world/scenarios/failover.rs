@@ -192,7 +192,7 @@ fn leader_without_a_priority_is_asked_and_one_below_the_default_hands_over() {
 fn member_with_a_full_disk_hands_over_and_keeps_taking_entries() {
     let (mut world, full) = cluster(6, 3);
     let status = world.member(full).status();
-    status.set_disk_room(0);
+    status.driver().set_disk_room(0);
     world.run_ms(ELECTION_MS);
     assert!(world.leader().is_some_and(|leader| leader != full));
     let put = world.put(full, "k", "w");
@@ -240,11 +240,11 @@ fn leader_that_stops_or_is_full_chooses_a_member_that_reaches_the_others_and_has
         let (mut world, old) = cluster(seed, 5);
         let others = Vec::from_iter((1..=5).filter(|number| *number != old));
         cut(&mut world, others[0], others[1]);
-        world.member(others[2]).status().set_disk_room(0);
+        world.member(others[2]).status().driver().set_disk_room(0);
         world.run_ms(15 * ELECTION_MS);
         match stops {
             true => drop(world.call(old, Member::transfer_leadership_for_stop)),
-            false => world.member(old).status().set_disk_room(0),
+            false => world.member(old).status().driver().set_disk_room(0),
         }
         world.run_ms(ELECTION_MS);
         assert_eq!(world.leader(), Some(others[3]), "seed {seed}");

@@ -86,7 +86,7 @@ pub(crate) fn step_before_change(
     applied: Applied,
     change: &MemberChange,
 ) -> Option<NextStep> {
-    if cx.status.is_shadow() {
+    if cx.status.driver().is_shadow() {
         return Some(NextStep::fail(Error::Shadow));
     }
     let MemberChange::Promote { id } = *change else {

@@ -180,7 +180,7 @@ impl RaftNode {
             cx.log(LogEvent::SnapshotOutrun {
                 member: MemberId(id),
                 kept_bytes: self.raw.store().stored_bytes_after(need.after),
-                free_bytes: cx.status.free_space(),
+                free_bytes: cx.status.driver().free_space(),
             });
             need.has_snapshot = false;
             self.catch_up.needs.insert(id, need);
@@ -228,7 +228,7 @@ impl RaftNode {
             return false;
         }
         let held_bytes = cx.settings.thresholds.held_bytes as u64;
-        let free_bytes = cx.status.free_space();
+        let free_bytes = cx.status.driver().free_space();
         let room_bytes = match self.catch_up.reads_wal {
             true if need.has_snapshot => free_bytes.saturating_mul(3),
             true => free_bytes / 2,

@@ -53,5 +53,5 @@ impl Transfers {
 
 /// Returns true while the database is damaged, because this member can then send no snapshot, and while its disk is full.
 pub(super) fn is_unfit_to_lead(cx: &Context, backend: &Backend) -> bool {
-    backend.known_damage().is_some() || cx.status.disk_room() == 0
+    backend.known_damage().is_some() || cx.status.driver().disk_room() == 0
 }

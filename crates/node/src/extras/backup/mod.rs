@@ -261,6 +261,7 @@ impl Backup {
         shared.stop();
         let revision = shared
             .view
+            .driver()
             .applied_times()
             .newest()
             .map_or(0, |mark| mark.revision);
@@ -344,7 +345,7 @@ impl Shared {
     /// Returns the age of the oldest applied entry that is not in the archive yet; `None` if there is none.
     fn lag(&self) -> Option<Duration> {
         let archived = self.state().archived.map_or(0, |a| a.end.position.index);
-        let oldest = self.view.applied_times().after(archived).next()?;
+        let oldest = self.view.driver().applied_times().after(archived).next()?;
         Some(Duration::from_millis(
             self.clock.now_ms().saturating_sub(oldest.time_ms),
         ))

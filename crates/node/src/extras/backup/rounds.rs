@@ -171,7 +171,7 @@ fn update_warning(shared: &Shared, has_failed: bool) {
     let lag_max = shared.options.interval.saturating_add(LAG_SLACK);
     let state = shared.state();
     let lag = shared.lag().filter(|lag| *lag > lag_max);
-    let previous_warning = shared.view.backup_warning().unwrap_or_default();
+    let previous_warning = shared.view.driver().backup_warning().unwrap_or_default();
     if let Some(lag) = lag
         && !previous_warning.starts_with(IS_BEHIND)
     {
@@ -189,5 +189,5 @@ fn update_warning(shared: &Shared, has_failed: bool) {
         Some(cause) if state.has_failed => format!("{warning}{BACKUP_CAUSE}{cause}"),
         _ => warning.to_owned(),
     });
-    shared.view.set_backup_warning(warning);
+    shared.view.driver().set_backup_warning(warning);
 }

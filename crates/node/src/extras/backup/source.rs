@@ -110,6 +110,7 @@ impl Source for MemberSource {
     fn marks_after(&self, index: u64) -> Vec<DatedMark> {
         self.handles
             .view
+            .driver()
             .applied_times()
             .dated_after(index)
             .collect()

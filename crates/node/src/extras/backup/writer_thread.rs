@@ -70,7 +70,7 @@ fn store_base(shared: &Shared, job: BaseJob) -> BaseOutcome {
         thread::sleep(throttle.delay_after(step_begun.elapsed()));
         step_begun = Instant::now();
         let state = shared.state();
-        let room = shared.view.disk_room();
+        let room = shared.view.driver().disk_room();
         if first_room == u64::MAX {
             first_room = room;
         }

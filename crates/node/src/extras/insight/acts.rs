@@ -21,7 +21,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub(crate) async fn record(cluster: ClusterClient, insight: SharedInsight, period: Duration) {
     // The entries up to the first mark are from before this start.
     let first_revision = loop {
-        if let Some(mark) = cluster.view.applied_times().after(0).next() {
+        if let Some(mark) = cluster.view.driver().applied_times().after(0).next() {
             break mark.revision;
         }
         sleep(PAUSE).await;
@@ -126,7 +126,7 @@ fn moment_of(view: &MemberStatus, statistics: &Insight, revision: i64) -> Moment
     }
     let user = users.of(revision);
     drop(users);
-    let times = view.applied_times();
+    let times = view.driver().applied_times();
     let Some(dated) = times.of_revision(revision) else {
         return Moment::At(times.now_ms(), user);
     };

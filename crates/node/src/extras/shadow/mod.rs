@@ -163,7 +163,7 @@ pub(crate) fn start(args: &StartArgs<'_>) -> std::io::Result<Option<Running>> {
     if options.cert.is_some() && !demands_certificates(config) {
         tracing::warn!("{NEEDS_CERTIFICATES}");
     }
-    args.handles.view.set_shadow();
+    args.handles.view.driver().set_shadow();
     Running::start(options, record, args).map(Some)
 }
 

@@ -150,11 +150,13 @@ impl DamageWatch {
                 None => (Vec::new(), 0),
             };
             // Publish whether the member is damaged and the others have a quorum without it.
-            view.set_dispensable(is_dispensable(&others, voters));
+            view.driver()
+                .set_dispensable(is_dispensable(&others, voters));
             let must_leave = damage.is_some() && self.is_outgrowing_quota();
             let reason_to_stop = damage.filter(|_| must_leave || self.may_be_repaired());
             // The others must see this before this member checks whether they stay, or two members could stop together.
-            view.set_awaits_repair(reason_to_stop.is_some() && !view.is_learner());
+            view.driver()
+                .set_awaits_repair(reason_to_stop.is_some() && !view.is_learner());
             let Some(damage) = reason_to_stop else {
                 continue;
             };

@@ -50,12 +50,13 @@ impl SpaceWatch {
             logged,
         } = self;
         if !*guards {
-            return handles.view.set_free_space(fullest(disk).0);
+            return handles.view.driver().set_free_space(fullest(disk).0);
         }
         disk.refill();
         let (free_bytes, dir) = fullest(disk);
         handles
             .view
+            .driver()
             .set_disk_room(free_bytes.saturating_sub(FULL_BYTES));
         let quota_bytes = handles
             .live

@@ -170,7 +170,7 @@ impl Console {
             user: String::new(),
             connection_flags: None,
             has_login,
-            allows_edits: self.options.allows_edits && !context.handles.view.is_shadow(),
+            allows_edits: self.options.allows_edits && !context.handles.view.driver().is_shadow(),
             release: env!("CARGO_PKG_VERSION"),
         };
         let caller = Caller {

@@ -175,7 +175,7 @@ async fn space(
 /// Returns the mark (a revision with the time at which it was applied) from which growth is measured: the one at the
 /// start of the window, or else the oldest one within it. Skips marks whose revision is compacted.
 fn growth_start(context: &Context, reader: &Reader, now_ms: u64) -> Option<TimeMark> {
-    let times = context.handles.view.applied_times();
+    let times = context.handles.view.driver().applied_times();
     let at_window_start = times.at(now_ms.saturating_sub(GROWTH_WINDOW_MS));
     let within_window = times
         .after(0)
@@ -236,10 +236,10 @@ async fn history(
             // Coarse times may hide the pause between two acts.
             history
                 .users
-                .forget_until(view.applied_times().coarse_until());
+                .forget_until(view.driver().applied_times().coarse_until());
         }
         if let Some((time_ms, client_ms)) = request.moment_ms {
-            let times = view.applied_times();
+            let times = view.driver().applied_times();
             // With another clock, the time would select the wrong revision.
             let clocks_agree = times.now_ms().abs_diff(client_ms) <= CLOCK_DIFFERENCE_MS_MAX;
             let mark = times.revision_at(time_ms).filter(|_| clocks_agree);
@@ -331,7 +331,7 @@ fn version(
 }
 
 pub(super) fn marks_of(view: &MemberStatus) -> Vec<DatedMark> {
-    view.applied_times().dated_after(0).collect()
+    view.driver().applied_times().dated_after(0).collect()
 }
 
 /// Lists what the continuous backup can restore, on the blocking pool. Returns `None` if the member has no such backup.

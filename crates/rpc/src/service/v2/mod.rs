@@ -111,7 +111,7 @@ pub(super) fn start(context: &Rc<Context>, options: &V2Options) -> HttpRoute {
     });
     tokio::task::spawn_local(watch::deliver(api.clone()));
     if options.claim_periodic_work() {
-        if !context.handles.view.is_shadow() {
+        if !context.handles.view.driver().is_shadow() {
             tokio::task::spawn_local(expiry::run(api.clone()));
         }
         tokio::task::spawn_local(stats::sample(api.clone()));
@@ -155,7 +155,8 @@ impl Route {
         if clean != *path {
             return moved(head, &clean);
         }
-        let is_write_to_shadow = self.0.context.handles.view.is_shadow() && !head.method.is_safe();
+        let is_write_to_shadow =
+            self.0.context.handles.view.driver().is_shadow() && !head.method.is_safe();
         let withheld = self.0.context.withheld.check_shadow().err();
         if let Some(refusal) = is_write_to_shadow.then_some(Status::SHADOW).or(withheld) {
             let json = serde_json::json!({ "message": refusal.message() }).to_string();

@@ -1,4 +1,6 @@
 //! The clock, and the periodic work.
+use raft::eraftpb::Entry;
+
 use super::Member;
 use crate::parts::leases;
 use crate::parts::next_step::OwnRequest;
@@ -101,29 +103,27 @@ impl Member {
             if self.node.is_caught_up_leader() {
                 entries = self.revoke_expired_leases();
                 self.propose_checkpoints();
-                if let Some(request) = self
+                let version = self
                     .membership
-                    .poll_versions(&mut self.cx, &self.stores.cluster)
-                {
-                    entries.push(self.proposals.add_own_proposal(
-                        &mut self.cx,
-                        &self.stores,
-                        request,
-                    ));
-                }
+                    .poll_versions(&mut self.cx, &self.stores.cluster);
+                entries.extend(self.own_entries(version));
             }
-            if let Some(request) =
+            let compaction =
                 self.storage
-                    .take_auto_compaction(&mut self.cx, &self.node, &self.stores)
-            {
-                entries.push(
-                    self.proposals
-                        .add_own_proposal(&mut self.cx, &self.stores, request),
-                );
-            }
+                    .take_auto_compaction(&mut self.cx, &self.node, &self.stores);
+            entries.extend(self.own_entries(compaction));
         }
         self.propose(entries);
         self.publish_when_due();
+    }
+
+    /// Registers requests of this member itself, and returns their entries.
+    fn own_entries(&mut self, requests: impl IntoIterator<Item = OwnRequest>) -> Vec<Entry> {
+        let add = |request| {
+            self.proposals
+                .add_own_proposal(&mut self.cx, &self.stores, request)
+        };
+        requests.into_iter().map(add).collect()
     }
 
     /// Proposes the lease checkpoints that are due.
@@ -150,14 +150,7 @@ impl Member {
         if requests.is_empty() {
             return;
         }
-        let mut entries = Vec::new();
-        for request in requests {
-            entries.push(self.proposals.add_own_proposal(
-                &mut self.cx,
-                &self.stores,
-                OwnRequest::internal(request),
-            ));
-        }
+        let entries = self.own_entries(requests.into_iter().map(OwnRequest::internal));
         self.propose(entries);
         self.quota_monitor.note_proposed(&self.node);
     }

@@ -39,20 +39,14 @@ const REVOKES_DOUBLE_MS: u64 = 150;
 
 #[derive(Default)]
 pub(crate) struct Leases {
-    renewals: LeaseRenewals,
-    waiting_revocations: WaitingRevocations,
-    list_jobs: ListJobs,
-}
-
-/// Renewals that wait for a revocation, the checkpoints that renewals must not cross, and the progress of revocations.
-#[derive(Debug, Default)]
-struct LeaseRenewals {
     /// Renewals of leases that have expired but are not revoked yet.
-    of_expired: Vec<(LeaseId, Caller)>,
+    waiting_renewals: Vec<(LeaseId, Caller)>,
     /// Index of the last checkpoint that this leader wrote to the log, by lease. Applied ones may remain.
     checkpoints: BTreeMap<LeaseId, u64>,
     /// Last batch of revocations, if more leases may have expired than it had.
     revoke_backlog: Option<RevokeBacklog>,
+    waiting_revocations: WaitingRevocations,
+    list_jobs: ListJobs,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -63,41 +57,36 @@ struct RevokeBacklog {
     delay_ms: u64,
 }
 
-impl LeaseRenewals {
-    /// Returns the number of waiting renewals.
-    fn len(&self) -> usize {
-        self.of_expired.len()
-    }
-
+impl Leases {
     /// Removes and returns the callers whose lease was revoked.
-    fn take_revoked(&mut self, revoked: &[LeaseId]) -> Vec<Token> {
-        self.take(|id, _| revoked.contains(&id))
+    fn take_revoked_renewals(&mut self, revoked: &[LeaseId]) -> Vec<Token> {
+        self.take_renewals(|id, _| revoked.contains(&id))
     }
 
     /// Removes and returns the callers whose deadline is over before their expired lease is revoked.
     ///
     /// Differs from etcd, where they wait until a leader revokes the lease. No leader can do that while a CORRUPT alarm
     /// blocks all writes.
-    fn take_expired(&mut self, now_ms: u64) -> Vec<Token> {
-        self.take(|_, caller| caller.ends_ms <= now_ms)
+    fn take_overdue_renewals(&mut self, now_ms: u64) -> Vec<Token> {
+        self.take_renewals(|_, caller| caller.ends_ms <= now_ms)
     }
 
     /// Removes a caller that disconnected.
-    fn cancel(&mut self, token: Token) {
-        self.take(|_, caller| caller.token == token);
+    fn cancel_renewal(&mut self, token: Token) {
+        self.take_renewals(|_, caller| caller.token == token);
     }
 
     /// Forgets all checkpoints, because this member does not lead, or stops. Removes and returns all callers.
-    fn step_down(&mut self) -> Vec<Token> {
+    fn forget_leadership(&mut self) -> Vec<Token> {
         self.checkpoints.clear();
         self.revoke_backlog = None;
-        self.take(|_, _| true)
+        self.take_renewals(|_, _| true)
     }
 
     /// Removes the waiting renewals for which `is_taken` returns true, and returns the tokens of their callers.
-    fn take(&mut self, is_taken: impl Fn(LeaseId, Caller) -> bool) -> Vec<Token> {
+    fn take_renewals(&mut self, is_taken: impl Fn(LeaseId, Caller) -> bool) -> Vec<Token> {
         let taken = self
-            .of_expired
+            .waiting_renewals
             .extract_if(.., |(id, caller)| is_taken(*id, *caller));
         taken.map(|(_, caller)| caller.token).collect()
     }
@@ -119,24 +108,22 @@ impl LeaseRenewals {
         let index = self.checkpoints.get(&id);
         index.is_some_and(|index| *index > applied)
     }
-}
 
-impl Leases {
     /// Returns the number of renewals that wait for the revocation of an expired lease.
     pub(crate) fn renewal_count(&self) -> usize {
-        self.renewals.len()
+        self.waiting_renewals.len()
     }
 
     /// Removes a caller that disconnected.
     pub(crate) fn cancel(&mut self, token: Token) {
-        self.renewals.cancel(token);
+        self.cancel_renewal(token);
         self.list_jobs.cancel(token);
     }
 
     /// Replies to all callers, because the member stops.
     pub(crate) fn stop(&mut self, cx: &mut Context) {
         cx.reply_stopped(self.list_jobs.drain());
-        cx.reply_stopped(self.renewals.step_down());
+        cx.reply_stopped(self.forget_leadership());
     }
 
     /// Renews a lease without confirming leadership first. The reply is delayed if a checkpoint must be cleared first,
@@ -159,10 +146,7 @@ impl Leases {
             Some(false) => {}
             None => return NextStep::AwaitApplied(WaitingRequest::Renew(id)),
         }
-        if self
-            .renewals
-            .is_checkpoint_under_way(id, applying.applied().index)
-        {
+        if self.is_checkpoint_under_way(id, applying.applied().index) {
             return clear_checkpoint(caller, id);
         }
         match stores.lessor.renew(id, cx.now_ms) {
@@ -174,7 +158,7 @@ impl Leases {
                 NextStep::Reply(SubmitResult::LeaseRenewed { ttl_s: 0 })
             }
             Err(quorate_lease::Error::Expired) => {
-                self.renewals.of_expired.push((id, caller));
+                self.waiting_renewals.push((id, caller));
                 NextStep::Wait
             }
             Err(quorate_lease::Error::CheckpointStored) => clear_checkpoint(caller, id),
@@ -213,21 +197,21 @@ impl Leases {
     pub(crate) fn step_down(&mut self, cx: &mut Context, stores: &mut Stores, leader: u64) {
         stores.lessor.demote();
         let leader = MemberId(leader);
-        for token in self.renewals.step_down() {
+        for token in self.forget_leadership() {
             cx.reply(token, SubmitResult::Failed(Error::NotLeader { leader }));
         }
     }
 
     /// Replies to the renewals whose leases were revoked.
     pub(crate) fn finish_revoked(&mut self, cx: &mut Context, revoked: &[LeaseId]) {
-        for token in self.renewals.take_revoked(revoked) {
+        for token in self.take_revoked_renewals(revoked) {
             cx.reply(token, SubmitResult::LeaseRenewed { ttl_s: 0 });
         }
     }
 
     /// Fails the renewals whose deadline is over.
     pub(crate) fn expire_renewals(&mut self, cx: &mut Context) {
-        for token in self.renewals.take_expired(cx.now_ms) {
+        for token in self.take_overdue_renewals(cx.now_ms) {
             cx.reply(token, SubmitResult::Failed(Error::Timeout));
         }
     }
@@ -237,7 +221,7 @@ impl Leases {
     ///
     /// Differs from etcd, which revokes at most 1,000 leases per second.
     pub(crate) fn is_next_expiry_due(&self, node: &RaftNode, applied: Applied) -> bool {
-        let backlog = self.renewals.revoke_backlog;
+        let backlog = self.revoke_backlog;
         backlog.is_some_and(|backlog| backlog.index <= applied.index)
             && node.is_caught_up_leader()
             && !node.is_leadership_moving()
@@ -258,7 +242,7 @@ impl Leases {
         if !node.has_recent_quorum(cx) {
             return Vec::new();
         }
-        let backlog = &mut self.renewals.revoke_backlog;
+        let backlog = &mut self.revoke_backlog;
         let delay_ms = backlog.map_or(0, |backlog| backlog.delay_ms);
         // The later the revocations are, the larger is the batch.
         let batch_len = revoke_batch_len(delay_ms).min(cx.settings.thresholds.revokes);
@@ -288,7 +272,7 @@ impl Leases {
         ids: Vec<LeaseId>,
     ) {
         let last = node.last_index();
-        self.renewals.add_checkpoints(ids, last, applied.index);
+        self.add_checkpoints(ids, last, applied.index);
     }
 }
 
@@ -387,32 +371,32 @@ mod tests {
             token: Token(token),
             ends_ms,
         };
-        let mut renewals = LeaseRenewals {
-            of_expired: vec![
+        let mut leases = Leases {
+            waiting_renewals: vec![
                 (LeaseId(7), caller(1, 10)),
                 (LeaseId(7), caller(2, 20)),
                 (LeaseId(8), caller(3, 20)),
                 (LeaseId(9), caller(4, 20)),
             ],
-            ..LeaseRenewals::default()
+            ..Leases::default()
         };
-        assert_eq!(renewals.take_expired(10), [Token(1)]);
-        assert_eq!(renewals.take_revoked(&[LeaseId(7)]), [Token(2)]);
-        renewals.cancel(Token(3));
-        assert_eq!(renewals.step_down(), [Token(4)]);
-        assert_eq!(renewals.len(), 0);
+        assert_eq!(leases.take_overdue_renewals(10), [Token(1)]);
+        assert_eq!(leases.take_revoked_renewals(&[LeaseId(7)]), [Token(2)]);
+        leases.cancel_renewal(Token(3));
+        assert_eq!(leases.forget_leadership(), [Token(4)]);
+        assert_eq!(leases.waiting_renewals.len(), 0);
     }
 
     #[test]
     fn a_checkpoint_is_under_way_until_it_is_applied() {
-        let mut renewals = LeaseRenewals::default();
-        renewals.add_checkpoints(vec![LeaseId(7)], 5, 4);
-        assert!(renewals.is_checkpoint_under_way(LeaseId(7), 4));
-        assert!(!renewals.is_checkpoint_under_way(LeaseId(7), 5));
-        assert!(!renewals.is_checkpoint_under_way(LeaseId(8), 4));
-        renewals.add_checkpoints(vec![LeaseId(8)], 6, 5);
-        assert_eq!(renewals.checkpoints.len(), 1);
-        renewals.step_down();
-        assert!(!renewals.is_checkpoint_under_way(LeaseId(8), 5));
+        let mut leases = Leases::default();
+        leases.add_checkpoints(vec![LeaseId(7)], 5, 4);
+        assert!(leases.is_checkpoint_under_way(LeaseId(7), 4));
+        assert!(!leases.is_checkpoint_under_way(LeaseId(7), 5));
+        assert!(!leases.is_checkpoint_under_way(LeaseId(8), 4));
+        leases.add_checkpoints(vec![LeaseId(8)], 6, 5);
+        assert_eq!(leases.checkpoints.len(), 1);
+        leases.forget_leadership();
+        assert!(!leases.is_checkpoint_under_way(LeaseId(8), 5));
     }
 }

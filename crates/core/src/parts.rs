@@ -6,14 +6,14 @@
 //! | part | owns |
 //! |---|---|
 //! | [`context`] | the settings, the clock, request ids, the status for other threads, and the work for the driver |
-//! | [`raft_node`] | raft with its log in memory (`memory_log.rs`), the known leader, pauses of the process, the writes to the WAL, and the entries and snapshots for followers |
+//! | [`raft_node`] | raft with its log in memory, the known leader, pauses of the process, the writes to the WAL, and the entries and snapshots for followers |
 //! | [`next_step`] | nothing: it has the types in which parts return work |
 //! | [`applying`] | the applied index, the committed entries that wait, and the work budget of a turn |
 //! | [`peers`] | the connections to the other members, and their conditions |
 //! | [`guard`] | the lineage, the evidence of lost data, and a suspension. It decides which messages raft gets |
 //! | [`elections`] | election timeouts, and the early election after the loss of a leader |
 //! | [`transfers`] | leader transfers and priorities |
-//! | [`storage`] | flushes, compactions (also `auto_compaction.rs`) and WAL snapshots |
+//! | [`storage`] | flushes, compactions and WAL snapshots |
 //! | [`replay`] | whether the member replays history that it has missed, and when entries wait for compactions |
 //! | [`proposals`] | proposals that wait for a leader or for their result (`waiters.rs`), and their authors |
 //! | [`reads`] | linearizable reads, in batches (`read_index.rs`) |

@@ -5,7 +5,7 @@ use quorate_backend::Applied;
 
 use super::{FEEDS_MAX, FeedError, FeedId};
 use crate::digest;
-use crate::memory_log::STORED_OVERHEAD_BYTES;
+use crate::parts::raft_node::memory_log::STORED_OVERHEAD_BYTES;
 
 /// The open feeds.
 #[derive(Debug, Default)]

@@ -5,6 +5,7 @@ use raft::{INVALID_ID, Progress, Raft, RawNode};
 
 use self::catch_up::CatchUp;
 use self::leadership::Leadership;
+use self::memory_log::{EntryId, MemoryLog};
 use self::outgoing_messages::LastAcknowledgement;
 use self::pause_detection::PauseDetector;
 use self::pending_syncs::PendingSyncs;
@@ -12,7 +13,6 @@ use self::probes::ResentProbes;
 use self::received_snapshot::ReceivedSnapshot;
 use self::removal::PendingRemovals;
 use self::start::{raft_config, start_raft};
-use crate::memory_log::{EntryId, MemoryLog};
 use crate::parts::context::Context;
 use crate::raft_conversion::{conf_state_to_raft, wal_entry_to_raft};
 
@@ -21,6 +21,7 @@ mod conf_changes;
 mod incoming_messages;
 mod leadership;
 mod log_compaction;
+pub(crate) mod memory_log;
 mod outgoing_messages;
 mod outgoing_snapshots;
 mod pause_detection;

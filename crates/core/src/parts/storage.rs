@@ -1,15 +1,16 @@
 //! The upkeep of the database and the WAL: flushes, compactions and WAL snapshots. The driver runs them as jobs.
 use quorate_backend::Backend;
 
+use self::auto_compaction::AutoCompactor;
 use self::compaction::Compactions;
 use self::flush::FlushState;
 use self::log_snapshots::LogSnapshots;
-use crate::auto_compaction::AutoCompactor;
 use crate::output::FailureKind;
 use crate::parts::context::Context;
 use crate::parts::raft_node::{RaftNode, RecoveredLog};
 use crate::{Stores, Token};
 
+pub(crate) mod auto_compaction;
 mod compaction;
 mod flush;
 mod log_snapshots;

@@ -3,7 +3,7 @@ use std::collections::VecDeque;
 
 use quorate_proto::raftpb;
 
-use crate::memory_log::EntryId;
+use crate::parts::raft_node::memory_log::EntryId;
 
 /// A write to the log, and what may happen when it is durable.
 #[derive(Debug)]

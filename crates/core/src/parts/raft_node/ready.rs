@@ -9,8 +9,8 @@ use super::leadership::RoleChange;
 use super::outgoing_messages::push_message;
 use super::pending_syncs::PendingSync;
 use crate::Stores;
-use crate::memory_log::EntryId;
 use crate::parts::context::Context;
+use crate::parts::raft_node::memory_log::EntryId;
 use crate::raft_conversion::wal_entry_from_raft;
 
 /// Data of one raft Ready to write to the log, and the messages that wait for it.

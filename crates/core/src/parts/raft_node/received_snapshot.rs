@@ -35,9 +35,9 @@ use raft::eraftpb::Snapshot;
 
 use super::RaftNode;
 use crate::ClusterMember;
-use crate::memory_log::EntryId;
 use crate::output::{SnapshotInstall, SnapshotToSave};
 use crate::parts::context::Context;
+use crate::parts::raft_node::memory_log::EntryId;
 use crate::raft_conversion::conf_state_from_raft;
 
 /// Progress of a received snapshot: first its file is saved, then its mark is written to the log, and then it replaces

@@ -21,7 +21,7 @@ use quorate_proto::raftpb::{ConfChange, ConfChangeType};
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
 use super::RaftNode;
-use crate::memory_log::MemoryLog;
+use crate::parts::raft_node::memory_log::MemoryLog;
 use crate::raft_conversion::conf_change_type;
 
 #[derive(Debug, Default)]

@@ -4,7 +4,7 @@ use raft::RawNode;
 use raft::eraftpb::{ConfChangeV2, ConfState};
 
 use crate::Settings;
-use crate::memory_log::MemoryLog;
+use crate::parts::raft_node::memory_log::MemoryLog;
 
 /// The log after recovery, or after it was created.
 #[derive(Debug, Default)]
@@ -72,7 +72,7 @@ mod tests {
     use raft::eraftpb::HardState;
 
     use super::*;
-    use crate::memory_log::EntryId;
+    use crate::parts::raft_node::memory_log::EntryId;
 
     #[test]
     fn many_voters_are_the_same_as_few() {

@@ -86,6 +86,7 @@ mod metrics;
 mod observability;
 mod peer_addresses;
 mod ports;
+mod process;
 mod proxies;
 pub mod recovery;
 mod run;

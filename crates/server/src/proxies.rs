@@ -5,7 +5,7 @@ use std::process::ExitCode;
 #[cfg(feature = "proxies")]
 use {
     crate::log::{Logger, Options},
-    quorate_process::{sd_notify, signals},
+    crate::process::{sd_notify, signals},
     quorate_proxy::{Command, Parsed},
 };
 

@@ -5,8 +5,6 @@ use std::thread;
 
 use quorate_node::ExitReason;
 use quorate_node::start::platform_check;
-use quorate_process::sd_notify::{self, StartProgress};
-use quorate_process::{memory_lock, signals};
 use quorate_proto::TXN_STACK_BYTES;
 
 use crate::config::Config;
@@ -15,6 +13,8 @@ use crate::error::StartError;
 use crate::lifetime::{self, Program, Stage};
 use crate::log::{Level, Logger, Record};
 use crate::member::{Host, MainEvent};
+use crate::process::sd_notify::{self, StartProgress};
+use crate::process::{memory_lock, signals};
 use crate::{check, startup_log};
 
 /// Runs a member until it is stopped or cannot continue.

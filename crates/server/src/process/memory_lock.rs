@@ -16,8 +16,6 @@ use std::{io, ptr, thread};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::system::LOCK_ON_FAULT;
-
 /// Time between two checks whether the database file has grown or was replaced.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Bytes of the file in one mapping. Other threads may wait for new memory while one mapping is being locked.
@@ -29,7 +27,7 @@ const MAPPING_BYTES: usize = 16 << 20;
 /// # Errors
 /// Returns an error if the locked memory of the process is limited. Reserved addresses count against the limit, so any
 /// limit would later make an allocation fail, which ends the process.
-pub fn lock_process() -> Result<(), String> {
+pub(crate) fn lock_process() -> Result<(), String> {
     let maximum = getrlimit(Resource::Memlock).maximum;
     // If raising the limit fails, the check below uses the old limit.
     let _ = setrlimit(
@@ -40,7 +38,7 @@ pub fn lock_process() -> Result<(), String> {
         },
     );
     let limit = getrlimit(Resource::Memlock).current;
-    let flags = libc::MCL_CURRENT | libc::MCL_FUTURE | LOCK_ON_FAULT;
+    let flags = libc::MCL_CURRENT | libc::MCL_FUTURE | libc::MCL_ONFAULT;
     // SAFETY: the call takes only flags, and does not change the contents of any memory.
     let mut result = check(unsafe { libc::mlockall(flags) });
     if matches!(&result, Err(error) if error.raw_os_error() == Some(libc::EINVAL)) {
@@ -91,7 +89,7 @@ fn check_limit_is_ignored(limit_bytes: u64) -> io::Result<()> {
 ///
 /// # Errors
 /// Returns an error if the system cannot start the thread.
-pub fn lock_database(path: PathBuf) -> io::Result<()> {
+pub(crate) fn lock_database(path: PathBuf) -> io::Result<()> {
     thread::Builder::new().name("mlock".to_owned()).spawn(move || {
         let mut locked = LockedFile::default();
         let mut has_failed = false;

@@ -1,8 +1,5 @@
 //! Settings and events of the whole server process.
 //! It handles signals, locks memory, and notifies systemd. An embedded member uses none of it.
-//!
-//! **This crate is not offered**, and may change with any release.
-pub mod memory_lock;
-pub mod sd_notify;
-pub mod signals;
-mod system;
+pub(crate) mod memory_lock;
+pub(crate) mod sd_notify;
+pub(crate) mod signals;

@@ -32,7 +32,7 @@ static IS_STARTED: AtomicBool = AtomicBool::new(false);
 ///
 /// # Errors
 /// Returns an error if the system cannot start the thread or install the handlers.
-pub fn watch(logger: &Logger, on_signal: impl FnOnce() + Send + 'static) -> io::Result<()> {
+pub(crate) fn watch(logger: &Logger, on_signal: impl FnOnce() + Send + 'static) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_io()
         .build()?;
@@ -71,13 +71,13 @@ pub fn watch(logger: &Logger, on_signal: impl FnOnce() + Send + 'static) -> io::
 }
 
 /// Sets whether a member runs. While one does, a signal requests an orderly shutdown.
-pub fn set_started(is_started: bool) {
+pub(crate) fn set_started(is_started: bool) {
     IS_STARTED.store(is_started, Ordering::SeqCst);
 }
 
 /// Ends the process by the signal that it received. Returns if there was none, or if the process has PID 1, which
 /// signals do not end.
-pub fn exit_by_received_signal() {
+pub(crate) fn exit_by_received_signal() {
     let Some(signal) = Signal::from_named_raw(RECEIVED.load(Ordering::Relaxed)) else {
         return;
     };

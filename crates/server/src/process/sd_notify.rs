@@ -3,13 +3,12 @@
 //!
 //! Source: sd_notify(3) of systemd; etcd v3.7.1 server/etcdmain/etcd.go `notifySystemd`.
 use std::ffi::OsStr;
+use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 use std::{env, fs, io, thread};
-
-use crate::system::abstract_address;
 
 /// Environment variable with the socket of the service manager.
 const SOCKET: &str = "NOTIFY_SOCKET";
@@ -27,13 +26,13 @@ const INTERVALS_PER_LINE: u64 = 5;
 
 /// Logs the progress of the start and extends its time limit while the process works, until this is dropped. So the limit ends a
 /// member that waits for a quorum, but not one that converts, reads or receives a large database.
-pub struct StartProgress {
+pub(crate) struct StartProgress {
     _stop: Sender<()>,
 }
 
 impl StartProgress {
     /// Starts to report progress. Returns `None` if no thread can be started.
-    pub fn report() -> Option<Self> {
+    pub(crate) fn report() -> Option<Self> {
         let socket = env::var_os(SOCKET).filter(|socket| !socket.is_empty());
         let (stop, stopped) = channel();
         let run = move || {
@@ -104,7 +103,7 @@ fn report_while_working(
 
 /// Tells the service manager that the process is ready, if `NOTIFY_SOCKET` is set. An error is only logged, because the
 /// member serves all the same.
-pub fn notify_systemd() {
+pub(crate) fn notify_systemd() {
     let Some(socket) = env::var_os(SOCKET).filter(|socket| !socket.is_empty()) else {
         return;
     };
@@ -118,7 +117,7 @@ pub fn notify_systemd() {
 /// Sends a message to the socket at a path, or at an abstract name if it begins with `@`.
 fn send(socket: &OsStr, message: &str) -> io::Result<()> {
     let address = match socket.as_bytes() {
-        [b'@', name @ ..] => abstract_address(name)?,
+        [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,
         _ => SocketAddr::from_pathname(socket)?,
     };
     let sent = UnixDatagram::unbound()?;
@@ -173,7 +172,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("notify");
         let name = format!("quorate-readiness-{}", std::process::id());
-        let abstract_address = abstract_address(name.as_bytes()).unwrap();
+        let abstract_address = SocketAddr::from_abstract_name(name.as_bytes()).unwrap();
         let at_path = (UnixDatagram::bind(&path).unwrap(), path.into_os_string());
         let at_name = (
             UnixDatagram::bind_addr(&abstract_address).unwrap(),

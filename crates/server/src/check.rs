@@ -2,11 +2,11 @@
 use std::io::Write as _;
 use std::process::ExitCode;
 
-use quorate_credentials::Credentials;
-use quorate_credentials::tls::{self, Acceptors};
 use quorate_node::start::{Check, StartContext, platform_check};
 
 use crate::config::{Config, Resources};
+use crate::credentials::Credentials;
+use crate::credentials::tls::{self, Acceptors};
 use crate::error::StartError;
 use crate::log::{Logger, Output};
 use crate::{lifetime, listen, recovery};

@@ -73,6 +73,7 @@ mod bound_urls;
 mod check;
 mod connection_limits;
 mod connection_threads;
+mod credentials;
 mod discovery;
 mod embed;
 mod error;

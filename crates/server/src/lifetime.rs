@@ -2,11 +2,11 @@
 use std::cell::Cell;
 use std::sync::mpsc::{Receiver, Sender};
 
-use quorate_credentials::Credentials;
 use quorate_node::start::{OpenedDir, StartContext, Starter, Stop};
 use quorate_node::{ExitReason, RootUser};
 
 use crate::config::{Config, Resources};
+use crate::credentials::Credentials;
 use crate::error::StartError;
 use crate::log::Logger;
 use crate::member::{Host, MainEvent, Prepared, RunningMember};

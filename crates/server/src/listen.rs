@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use quorate_credentials::tls::Acceptors;
 use quorate_frontend::Traffic;
 use quorate_net::{Listener, SocketOptions, TlsAcceptor};
 
 use crate::bound_urls::has_port_0;
 use crate::config::{Config, TlsConfig, Url};
+use crate::credentials::tls::Acceptors;
 use crate::error::StartError;
 use crate::startup_log::listen_error;
 
@@ -114,8 +114,10 @@ impl Listeners {
         urls: &[Url],
         acceptor: Option<&TlsAcceptor>,
     ) -> Result<Vec<Listener>, StartError> {
-        let mut options = SocketOptions::default();
-        options.reuse_port = config.socket_reuse_port;
+        let options = SocketOptions {
+            reuse_port: config.socket_reuse_port,
+            ..SocketOptions::default()
+        };
         let mut by_address: BTreeMap<String, Vec<&Url>> = BTreeMap::new();
         for url in urls {
             by_address.entry(address(url)).or_default().push(url);

@@ -8,7 +8,6 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 
 use quorate_background::{SAMPLE_INTERVAL, Scheduling};
-use quorate_credentials::{CredentialThread, Credentials};
 use quorate_node::data_dir::Note;
 use quorate_node::start::{OpenedDir, Starter, Stop};
 use quorate_node::{AuditWriter, ExitReason, Node, NodeEvent, RootUser};
@@ -20,6 +19,7 @@ use crate::connection_limits::ConnectionLimits;
 use crate::connection_threads::{
     BoundServer, RunningServer, ServiceParts, start_connection_threads,
 };
+use crate::credentials::{CredentialThread, Credentials};
 use crate::error::{REMOVED_MESSAGE, StartError};
 use crate::leader_client::PeerLeaderClient;
 use crate::log::Logger;

@@ -2,13 +2,13 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use quorate_credentials::tls::{self, Acceptors};
 use quorate_frontend::Traffic;
 use quorate_net::{Listener, RuntimeThread};
 use quorate_node::start::{self, Plan};
 use quorate_transport::serve_probes;
 
 use crate::config::Config;
+use crate::credentials::tls::{self, Acceptors};
 use crate::error::StartError;
 use crate::listen::{Listeners, clones};
 use crate::log::Logger;

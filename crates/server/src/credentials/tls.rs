@@ -14,7 +14,7 @@ const HTTP2: &[u8] = b"h2";
 const HTTP1: &[u8] = b"http/1.1";
 
 /// Returns true if the configuration asks for self-signed certificates.
-pub fn wants_self_signed(config: &Config) -> bool {
+pub(crate) fn wants_self_signed(config: &Config) -> bool {
     config
         .peer_tls
         .self_signed_years
@@ -27,7 +27,7 @@ pub fn wants_self_signed(config: &Config) -> bool {
 ///
 /// # Errors
 /// Names the flags that contradict each other.
-pub fn check_new_member(config: &Config) -> Result<(), String> {
+pub(crate) fn check_new_member(config: &Config) -> Result<(), String> {
     for (prefix, tls) in [("--peer-", &config.peer_tls), ("--", &config.client_tls)] {
         let is_self_signed = tls.self_signed_years.is_some() && tls.options.is_empty();
         if is_self_signed && tls.options.demands_client_certificate() {
@@ -46,7 +46,7 @@ pub fn check_new_member(config: &Config) -> Result<(), String> {
 ///
 /// # Errors
 /// Returns an error if the files cannot be written.
-pub fn add_self_signed(config: &mut Config) -> Result<(), String> {
+pub(crate) fn add_self_signed(config: &mut Config) -> Result<(), String> {
     let peer_urls = &config.listen_peer_urls;
     add_self_signed_for("peer", &mut config.peer_tls, peer_urls, &config.data_dir)?;
     let urls = [
@@ -103,13 +103,13 @@ pub(crate) fn self_signed_dir(data_dir: &Path) -> PathBuf {
 }
 
 /// Acceptors for the kinds of listeners that have a URL with TLS and a certificate.
-pub struct Acceptors {
+pub(crate) struct Acceptors {
     /// Acceptor of the client listeners.
-    pub clients: Option<TlsAcceptor>,
+    pub(crate) clients: Option<TlsAcceptor>,
     /// Acceptor of the metrics listeners.
-    pub metrics: Option<TlsAcceptor>,
+    pub(crate) metrics: Option<TlsAcceptor>,
     /// Acceptor of the peer listeners.
-    pub peers: Option<TlsAcceptor>,
+    pub(crate) peers: Option<TlsAcceptor>,
     _threads: Vec<RuntimeThread>,
 }
 
@@ -119,7 +119,7 @@ impl Acceptors {
     ///
     /// # Errors
     /// Returns an error with file, reason and remedy if a file cannot be used.
-    pub fn start(
+    pub(crate) fn start(
         config: &Config,
         logger: &Logger,
         connection_threads: usize,

@@ -15,8 +15,8 @@ use quorate_metrics::TextEncoder;
 use quorate_net::Clock;
 use quorate_tls::{ClientTls, ServerTls, Validity};
 
-use crate::jwt_keys::JwtKeyFiles;
-use crate::tls::{Acceptors, self_signed_dir};
+use super::jwt_keys::JwtKeyFiles;
+use super::tls::{Acceptors, self_signed_dir};
 
 /// Time between two looks at the files.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -24,10 +24,10 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const WARNING_INTERVAL: Duration = Duration::from_hours(24);
 
 /// Certificates and keys of a member.
-pub struct Credentials {
+pub(crate) struct Credentials {
     servers: Vec<ServerTls>,
     /// TLS of the connections to other members.
-    pub peer_client: ClientTls,
+    pub(crate) peer_client: ClientTls,
     jwt: Option<JwtKeyFiles>,
     /// Directory of the member's own certificates. No peer verifies them and no operator renews them, so they are not reported.
     self_signed_dir: PathBuf,
@@ -38,7 +38,7 @@ pub struct Credentials {
 }
 
 /// The thread that follows the files, and the sender whose drop ends it. Dropping this waits for the thread.
-pub struct CredentialThread(Option<(Sender<()>, JoinHandle<()>)>);
+pub(crate) struct CredentialThread(Option<(Sender<()>, JoinHandle<()>)>);
 
 impl Drop for CredentialThread {
     fn drop(&mut self) {
@@ -55,7 +55,7 @@ impl Credentials {
     ///
     /// # Errors
     /// Returns an error with file, reason and remedy if a file cannot be used.
-    pub fn open(config: &Config, acceptors: &Acceptors) -> Result<Self, String> {
+    pub(crate) fn open(config: &Config, acceptors: &Acceptors) -> Result<Self, String> {
         let peer_client = ClientTls::new(&config.peer_tls.options, &[]);
         let mut credentials = Self {
             servers: acceptors.servers(),
@@ -71,7 +71,7 @@ impl Credentials {
     }
 
     /// Returns the source of the metric with the days until certificates expire.
-    pub fn metrics_source(&self) -> impl Fn(&mut TextEncoder) + Send + Sync + use<> {
+    pub(crate) fn metrics_source(&self) -> impl Fn(&mut TextEncoder) + Send + Sync + use<> {
         let validities = Arc::clone(&self.validities);
         move |text| {
             let validities = validities.lock();
@@ -95,7 +95,7 @@ impl Credentials {
     ///
     /// # Errors
     /// Returns an error if the thread cannot be started.
-    pub fn follow(
+    pub(crate) fn follow(
         mut self,
         auth: AuthReader,
         clock: Clock,

@@ -18,7 +18,7 @@ use crate::optional::LeftOut;
 use crate::reference::Reference;
 use crate::test_programs::{self, Test};
 use crate::test_runner::{Runner, TEST_THREADS, waiting_jobs};
-use crate::workspace::{cargo, root, run_command, target_dir};
+use crate::workspace::{cargo, run_command, target_dir};
 use crate::{
     Outcome, book, build_server, dependencies, features, layers, optional, sim, tidy, upgrade,
 };
@@ -344,7 +344,7 @@ fn build(scope: &Scope) -> Outcome {
     let excluded = Vec::from_iter(
         crates
             .iter()
-            .map(|folder| format!("--exclude=quorate-{folder}")),
+            .map(|folder| format!("--exclude={}", test_programs::package_name(folder))),
     );
     let mut args = vec!["build", "--profile", scope.profile(), "--bins", "--tests"];
     args.extend(["--features", features(), "--workspace"]);
@@ -418,12 +418,11 @@ fn protogen() -> Outcome {
 /// Packages all crates together, as for publishing. Each must have the licence.
 fn package() -> Outcome {
     let mut names = Vec::new();
-    for folder in test_programs::crate_folders()? {
-        let path = root().join("crates").join(&folder);
+    for path in test_programs::crate_folders()? {
         if !path.join("LICENSE").is_file() {
             return Err(format!("{} has no link to LICENSE", path.display()).into());
         }
-        names.push(format!("--package=quorate-{folder}"));
+        names.push(format!("--package={}", test_programs::package_name(&path)));
     }
     let package = |offline: bool| {
         let mut command = cargo();

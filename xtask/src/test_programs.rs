@@ -23,17 +23,30 @@ pub(crate) struct Test {
     pub(crate) is_ignored: bool,
 }
 
-/// Returns the names of the folders in `crates`, in order.
-pub(crate) fn crate_folders() -> std::io::Result<Vec<String>> {
+/// Returns the folders of the product's crates, in order. They are in `crates`, or in one of its folders.
+pub(crate) fn crate_folders() -> std::io::Result<Vec<PathBuf>> {
     let mut folders = Vec::new();
-    for entry in std::fs::read_dir(root().join("crates"))? {
-        let entry = entry?;
-        if entry.file_type()?.is_dir() {
-            folders.push(entry.file_name().display().to_string());
+    let mut groups = vec![root().join("crates")];
+    while let Some(group) = groups.pop() {
+        for entry in std::fs::read_dir(group)? {
+            let path = entry?.path();
+            if path.join("Cargo.toml").is_file() {
+                folders.push(path);
+            } else if path.is_dir() {
+                groups.push(path);
+            }
         }
     }
     folders.sort();
     Ok(folders)
+}
+
+/// Returns the name of the package in one of the [`crate_folders`].
+pub(crate) fn package_name(folder: &Path) -> String {
+    format!(
+        "quorate-{}",
+        folder.file_name().unwrap_or_default().display()
+    )
 }
 
 /// Runs a cargo command that builds test programs, and returns their tests, sorted by package and name.

@@ -52,7 +52,14 @@ fn folder(name: &str) -> PathBuf {
         "it" => root().join("integration-tests/tests/it"),
         "deterministic" => root().join("simulator/src/world/scenarios"),
         "checker" => root().join("integration-tests/src/checker"),
-        _ => root().join("crates").join(name),
+        _ => {
+            let groups = ["", "member", "features", "support"];
+            let folders = groups.map(|group| root().join("crates").join(group).join(name));
+            folders
+                .into_iter()
+                .find(|folder| folder.is_dir())
+                .expect(name)
+        }
     }
 }
 

@@ -80,11 +80,17 @@ fn list(root: &Path, path: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
 fn without_tools(manifest: &str) -> String {
     let mut out = String::new();
     for line in manifest.lines() {
-        out += match line.split_once(" = [") {
-            Some(("members", _)) => "members = [\"crates/*\", \"simulator\"]",
-            Some(("default-members", _)) => "default-members = [\"simulator\"]",
-            _ => line,
-        };
+        if line.starts_with("members = ") {
+            continue;
+        }
+        match line.strip_prefix("default-members = [") {
+            Some(crates) => {
+                out += &format!(
+                    "default-members = [\"simulator\"]\nmembers = [\"simulator\", {crates}"
+                )
+            }
+            None => out += line,
+        }
         out.push('\n');
     }
     out

@@ -24,7 +24,7 @@ const WITHOUT_TOKIO: &[&str] = &[
 
 /// Checks the workspace.
 pub(crate) fn run(_: &[String]) -> Outcome {
-    let mut breaches = modules::check(&root().join("crates/node/src"))?;
+    let mut breaches = modules::check(&root().join("crates/member/node/src"))?;
     for package in WITHOUT_TOKIO {
         if reaches_tokio(package)? {
             breaches.push(format!("{package} reaches tokio"));

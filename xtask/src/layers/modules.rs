@@ -95,7 +95,7 @@ mod tests {
 
     #[test]
     fn readme_lists_the_modules_in_their_order() {
-        let links = include_str!("../../../crates/node/README.md")
+        let links = include_str!("../../../crates/member/node/README.md")
             .split("/`](src/")
             .skip(1);
         assert_eq!(

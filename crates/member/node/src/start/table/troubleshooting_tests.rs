@@ -9,17 +9,17 @@ const PAGE: &str = "docs/operate/troubleshooting.md";
 const MESSAGE_FILES: &[&str] = &[
     "crates/backend/src/error.rs",
     "crates/etcd-data/src/error.rs",
-    "crates/node/src/data_dir/bootstrap/error.rs",
-    "crates/node/src/data_dir/recovery.rs",
-    "crates/node/src/error/join.rs",
-    "crates/node/src/error/mod.rs",
-    "crates/node/src/healing/rejoin/admission.rs",
-    "crates/node/src/start/applicant.rs",
-    "crates/node/src/start/founding.rs",
-    "crates/node/src/start/planner.rs",
-    "crates/node/src/start/platform_check.rs",
-    "crates/node/src/start/refusal.rs",
-    "crates/node/src/start/survey.rs",
+    "crates/member/node/src/data_dir/bootstrap/error.rs",
+    "crates/member/node/src/data_dir/recovery.rs",
+    "crates/member/node/src/error/join.rs",
+    "crates/member/node/src/error/mod.rs",
+    "crates/member/node/src/healing/rejoin/admission.rs",
+    "crates/member/node/src/start/applicant.rs",
+    "crates/member/node/src/start/founding.rs",
+    "crates/member/node/src/start/planner.rs",
+    "crates/member/node/src/start/platform_check.rs",
+    "crates/member/node/src/start/refusal.rs",
+    "crates/member/node/src/start/survey.rs",
     "crates/server/src/error.rs",
     "crates/snap/src/error.rs",
     "crates/wal/src/error.rs",
@@ -47,7 +47,7 @@ const EXEMPT: &[&str] = &[
 const NO_OWNER: &str = "no member";
 
 fn read(path: &str) -> String {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
     std::fs::read_to_string(root.join(path)).expect(path)
 }
 

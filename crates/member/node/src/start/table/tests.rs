@@ -262,7 +262,7 @@ fn architecture_and_manual_show_the_table() {
     let table = String::from_iter(rows().chain([&LAST_ROW]).map(line));
     let page = "docs/reference/startup-table.md";
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../..")
+        .join("../../..")
         .join(page);
     let text = std::fs::read_to_string(&path).unwrap();
     let (before, rest) = text.split_once(HEAD).unwrap();

@@ -181,7 +181,7 @@ mod tests {
         for (name, file, expected) in [
             (
                 "range",
-                "/a/crates/rpc/src/service/kv.rs",
+                "/a/crates/member/rpc/src/service/kv.rs",
                 "rpc::service::kv::range",
             ),
             (

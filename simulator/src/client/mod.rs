@@ -2,7 +2,7 @@
 //!
 //! # Client API
 //!
-//! A workload accesses the cluster like the service layer of one member (`crates/rpc/src/service`), through methods of [`World`]:
+//! A workload accesses the cluster like the service layer of one member (`crates/member/rpc/src/service`), through methods of [`World`]:
 //!
 //! | in the service layer | here |
 //! |---|---|

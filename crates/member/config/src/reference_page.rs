@@ -23,7 +23,7 @@ indicate nested sections.
 /// Returns the whole reference page in Markdown.
 fn page() -> String {
     let mut page = format!(
-        "<!-- Generated from crates/config/src/flag_table.rs by `{COMMAND}`. -->\n{INTRODUCTION}"
+        "<!-- Generated from crates/member/config/src/flag_table.rs by `{COMMAND}`. -->\n{INTRODUCTION}"
     );
     for section in flag_table::SECTIONS {
         page += &format!(
@@ -125,7 +125,7 @@ fn prose(text: &str) -> String {
 #[test]
 #[expect(clippy::disallowed_methods, reason = "the page is no data of a member")]
 fn stored_page_is_current() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/flags.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/reference/flags.md");
     if std::env::var_os("QUORATE_REWRITE").is_some() {
         fs::write(&path, page()).unwrap();
     }

@@ -1,4 +1,4 @@
-//! Generates `crates/proto/src/generated` from `crates/proto/proto`, and the same in `crates/insight`.
+//! Generates `crates/proto/src/generated` from `crates/proto/proto`, and the same in `crates/features/insight`.
 //!
 //! `protogen generate` writes the files, `protogen check` fails when they differ from what would be written.
 use std::error::Error;
@@ -14,7 +14,8 @@ type Generator = fn(&Path, &Path) -> Outcome;
 fn main() -> Outcome {
     let args: Vec<String> = env::args().skip(1).collect();
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates");
-    let packages: [(_, Generator); 2] = [("proto", generate_etcd), ("insight", generate_own)];
+    let packages: [(_, Generator); 2] =
+        [("proto", generate_etcd), ("features/insight", generate_own)];
     for (name, generate) in packages {
         let package = crates.join(name);
         match args.first().map(String::as_str) {

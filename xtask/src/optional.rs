@@ -44,7 +44,7 @@ pub(crate) fn scripts() -> Outcome {
     with("QUORATE_LINTERS", |mut path| {
         path.push(":");
         path.push(env::var_os("PATH").unwrap_or_default());
-        let script = root().join("crates/console/browser-tests/check.sh");
+        let script = root().join("crates/features/console/browser-tests/check.sh");
         run_command(Command::new(script).env("PATH", path))
     })
 }

@@ -299,7 +299,7 @@ fn pages_work_in_a_browser() {
     let mut node = Command::new("node");
     node.arg(concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/../crates/console/browser-tests/run.js"
+        "/../crates/features/console/browser-tests/run.js"
     ));
     let status = node
         .arg(quorate().path())

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Prints crates/kubernetes/src/fields.txt, the field names of the objects that Kubernetes stores.
+"""Prints crates/features/kubernetes/src/fields.txt, the field names of the objects that Kubernetes stores.
 
 Usage: kubernetes-fields.py VERSION DIR...
 

@@ -72,7 +72,8 @@ fn setup_on(binary: &Binary, dir: &Path) -> ServerSetup {
 
 /// Unpacks a recorded directory, and returns it with the answers of the etcd that wrote it.
 fn recorded(name: &str) -> (TempDir, String) {
-    let archives = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/etcd-data/tests/recorded");
+    let archives =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/features/etcd-data/tests/recorded");
     let dir = tempfile::tempdir().unwrap();
     let mut tar = Command::new("tar");
     tar.arg("-xozf")

@@ -8,7 +8,7 @@ const PAGE: &str = "docs/operate/troubleshooting.md";
 /// Files whose string literals are reasons to exit or wait. Reading the source finds a new variant or branch without a list of samples.
 const MESSAGE_FILES: &[&str] = &[
     "crates/backend/src/error.rs",
-    "crates/etcd-data/src/error.rs",
+    "crates/features/etcd-data/src/error.rs",
     "crates/member/node/src/data_dir/bootstrap/error.rs",
     "crates/member/node/src/data_dir/recovery.rs",
     "crates/member/node/src/error/join.rs",

@@ -8,7 +8,7 @@ const DESCRIPTIONS: &[&str] = &["MetricKind::", "sample(&[(", "histogram(&[("];
 pub(super) fn metrics_come_from_the_table(tree: &Tree) -> Vec<String> {
     let is_product = |path: &str| {
         path.starts_with("crates/")
-            && !path.starts_with("crates/metrics/")
+            && !path.starts_with("crates/support/metrics/")
             && !path.contains("/tests")
     };
     let mut breaches = Vec::new();
@@ -17,7 +17,7 @@ pub(super) fn metrics_come_from_the_table(tree: &Tree) -> Vec<String> {
             let is_comment = line.trim_start().starts_with("//");
             if !is_comment && DESCRIPTIONS.iter().any(|call| line.contains(call)) {
                 breaches.push(format!(
-                    "{path}:{}: describe the metric in crates/metrics/src/families.rs, then run \
+                    "{path}:{}: describe the metric in crates/support/metrics/src/families.rs, then run \
                      `QUORATE_REWRITE=1 cargo test -p quorate-metrics`",
                     at + 1
                 ));

@@ -3,7 +3,7 @@ use crate::families::FAMILIES;
 use crate::family::{Family, Origin};
 
 const INTRODUCTION: &str = "\
-<!-- Generated from crates/metrics/src/families.rs by `QUORATE_REWRITE=1 cargo test -p quorate-metrics`. -->
+<!-- Generated from crates/support/metrics/src/families.rs by `QUORATE_REWRITE=1 cargo test -p quorate-metrics`. -->
 # Metrics
 
 A member serves these metrics at `/metrics`, in the Prometheus text format. There are three kinds:

@@ -47,6 +47,8 @@ pub(crate) fn api_server_options(
         thread_unfinished_max_bytes: defaults
             .thread_unfinished_max_bytes
             .min(budgets.requests / threads),
+        window_bytes: budgets.windows,
+        response_bytes: budgets.large_responses,
         thread_streams_max: defaults.thread_streams_max.min(budgets.calls / threads),
         ..defaults
     }

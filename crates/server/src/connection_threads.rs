@@ -87,10 +87,7 @@ impl BoundServer {
             }
         }
         let options = api_server_options(config, &parts.budgets, parts.threads);
-        let mut server =
-            ApiServer::with_listeners(listeners, &options, parts.clock, &parts.registry);
-        server.set_window_budget(parts.budgets.windows);
-        server.set_response_budget(parts.budgets.large_responses);
+        let mut server = ApiServer::new(listeners, &options, parts.clock, &parts.registry);
         server.set_memory_release(release_idle_memory);
         server.set_http_options(http_options(config, &parts.handles.auth));
         if host == Host::Other {

@@ -116,7 +116,6 @@ impl Listeners {
     ) -> Result<Vec<Listener>, StartError> {
         let options = SocketOptions {
             reuse_port: config.socket_reuse_port,
-            ..SocketOptions::default()
         };
         let mut by_address: BTreeMap<String, Vec<&Url>> = BTreeMap::new();
         for url in urls {

@@ -26,11 +26,10 @@ use crate::close_log::CloseLog;
 use crate::connection_info::{ConnectionInfo, Traffic};
 use crate::http1;
 use crate::http2::Connection;
-use crate::memory_budget::MemoryBudget;
 use crate::metrics::Registry;
 use crate::net::{Protocol, Rewind, detect};
 use crate::options::Options;
-use crate::server_budgets::{ServerBudgets, WINDOW_BUDGET_BYTES};
+use crate::server_budgets::ServerBudgets;
 use crate::service_api::Service;
 use crate::thread_state::{Shutdown, ThreadState};
 
@@ -117,39 +116,14 @@ struct Acceptor {
 }
 
 impl ApiServer {
-    /// Prepares the API server for TCP sockets that already listen, and that serve all requests without TLS.
-    ///
-    /// `registry` must have as many threads as `options`.
-    ///
-    /// # Errors
-    ///
-    /// If the sockets cannot be made non-blocking.
-    ///
-    /// # Panics
-    ///
-    /// As [`ApiServer::with_listeners`].
-    pub fn new(
-        listeners: Vec<TcpListener>,
-        options: &Options,
-        clock: Clock,
-        registry: &Arc<Registry>,
-    ) -> io::Result<Self> {
-        let mut converted = Vec::new();
-        for listener in listeners {
-            listener.set_nonblocking(true)?;
-            converted.push((listener.into(), Traffic::GrpcAndHttp));
-        }
-        Ok(Self::with_listeners(converted, options, clock, registry))
-    }
-
-    /// Prepares the API server for listeners of any kind, each with the requests that it serves.
+    /// Prepares the API server for listeners, each with the requests that it serves.
     ///
     /// `registry` must have as many threads as `options`.
     ///
     /// # Panics
     ///
     /// If the number of threads is 0, above [`THREADS_MAX`], or different from the registry's.
-    pub fn with_listeners(
+    pub fn new(
         listeners: Vec<(Listener, Traffic)>,
         options: &Options,
         clock: Clock,
@@ -174,7 +148,7 @@ impl ApiServer {
             limit,
             pending_handshakes: pending_handshakes.clone(),
         });
-        let budgets = ServerBudgets::new(options, WINDOW_BUDGET_BYTES);
+        let budgets = ServerBudgets::new(options);
         let workers = receivers
             .into_iter()
             .enumerate()
@@ -197,30 +171,6 @@ impl ApiServer {
         Self {
             workers,
             stop: Stop::new(stop),
-        }
-    }
-
-    /// Sets the memory for receive windows beyond the initial ones. With less than 128 MiB, these are smaller too.
-    pub fn set_window_budget(&mut self, bytes: usize) {
-        let Some(first) = self.workers.first() else {
-            return;
-        };
-        // All threads share one set of budgets. The budget for responses stays as it is.
-        let budgets = ServerBudgets {
-            responses: first.budgets.responses.clone(),
-            ..ServerBudgets::new(&first.options, bytes)
-        };
-        for worker in &mut self.workers {
-            worker.budgets = budgets.clone();
-        }
-    }
-
-    /// Lowers the memory for large responses to `bytes`, and a quarter more for whole responses. A response that needs more
-    /// counts as three quarters of it.
-    pub fn set_response_budget(&mut self, bytes: usize) {
-        let budget = Arc::new(MemoryBudget::new(bytes));
-        for worker in &mut self.workers {
-            worker.budgets.responses = budget.clone();
         }
     }
 

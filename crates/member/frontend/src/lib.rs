@@ -44,7 +44,7 @@
 //! use bytes::Bytes;
 //! use quorate_frontend::{
 //!     ApiServer, Call, Clock, HttpRequest, HttpResponse, LocalBoxFuture, Method, Options, Registry, RequestStream,
-//!     ResponseSink, Service, Status, UnaryResponse,
+//!     ResponseSink, Service, Status, Traffic, UnaryResponse,
 //! };
 //!
 //! /// Rejects every call.
@@ -68,7 +68,7 @@
 //! let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
 //! let options = Options { threads: 2, ..Options::default() };
 //! let registry = Arc::new(Registry::new(options.threads));
-//! let server = ApiServer::new(vec![listener], &options, Clock::start(), &registry)?;
+//! let server = ApiServer::new(vec![(listener.into(), Traffic::GrpcAndHttp)], &options, Clock::start(), &registry);
 //! server.stop.stop();
 //! for thread in server.workers {
 //!     thread.run(|| Closed)?;

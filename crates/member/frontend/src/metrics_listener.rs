@@ -24,8 +24,6 @@ use crate::service_api::{
 };
 use crate::status::Status;
 
-/// Default limit of open connections.
-const CONNECTIONS_MAX: usize = 256;
 /// Time that a connection has to finish its request after it was told to close for another.
 const EVICTION_GRACE: Duration = Duration::from_secs(1);
 /// Shortest time between two ticks of the service, in milliseconds.
@@ -45,35 +43,17 @@ pub struct MetricsListener {
 }
 
 impl MetricsListener {
-    /// Prepares the listener for sockets that already listen. Also returns a handle to stop it.
-    ///
-    /// # Errors
-    ///
-    /// If the sockets cannot be made non-blocking.
-    pub fn new(listeners: Vec<TcpListener>, clock: Clock) -> io::Result<(Self, Stop)> {
-        for listener in &listeners {
-            listener.set_nonblocking(true)?;
-        }
-        let listeners = listeners.into_iter().map(Listener::from).collect();
-        Ok(Self::with_listeners(listeners, clock))
-    }
-
-    /// Does the same as [`MetricsListener::new`] for listeners of any kind.
-    pub fn with_listeners(listeners: Vec<Listener>, clock: Clock) -> (Self, Stop) {
+    /// Prepares the listener, and returns a handle to stop it. A connection beyond `connections_max` closes the oldest, after its
+    /// request in progress.
+    pub fn new(listeners: Vec<Listener>, clock: Clock, connections_max: usize) -> (Self, Stop) {
         let (stop, stopped) = watch::channel(false);
         let listener = Self {
             listeners,
             clock,
             stopped,
-            connections_max: CONNECTIONS_MAX,
+            connections_max,
         };
         (listener, Stop::new(stop))
-    }
-
-    /// Sets the maximum number of open connections on all listeners together; the default is 256. One more closes the
-    /// oldest, after its request in progress.
-    pub fn set_connections_max(&mut self, count: usize) {
-        self.connections_max = count;
     }
 
     /// Serves on this thread until the listener is stopped. `make` creates the service inside the thread's runtime and
@@ -290,8 +270,8 @@ mod tests {
     fn while_serving(connections_max: usize, act: impl FnOnce(SocketAddr)) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let addr = listener.local_addr().unwrap();
-        let (mut server, stop) = MetricsListener::new(vec![listener], Clock::start()).unwrap();
-        server.set_connections_max(connections_max);
+        let (server, stop) =
+            MetricsListener::new(vec![listener.into()], Clock::start(), connections_max);
         let thread = std::thread::Builder::new()
             .spawn(move || server.run(|| Echo))
             .unwrap();
@@ -321,7 +301,7 @@ mod tests {
 
     #[test]
     fn metrics_listener_serves_only_metrics_and_health() {
-        while_serving(CONNECTIONS_MAX, serves_metrics_and_health);
+        while_serving(256, serves_metrics_and_health);
     }
 
     fn serves_metrics_and_health(addr: SocketAddr) {

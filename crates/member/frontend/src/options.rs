@@ -44,6 +44,10 @@ pub struct Options {
     /// The threads share the sum, and a connection gets a quarter of it. Further requests are not read until there is room.
     /// Slow links, and proxies that forward their streams in a fixed order, have a reserve of four times the sum.
     pub thread_unfinished_max_bytes: usize,
+    /// Memory for receive windows beyond the initial ones. With less than 128 MiB, these are smaller too.
+    pub window_bytes: usize,
+    /// Memory for large responses, up to 1 GiB. Whole responses get a quarter more.
+    pub response_bytes: usize,
 }
 
 /// Maximum number of open streams per connection, whatever the options say.
@@ -68,6 +72,8 @@ impl Default for Options {
             stall_ms: 30_000,
             stream_unsent_max_bytes: 64 * 1024,
             thread_unfinished_max_bytes: 256 * 1024 * 1024,
+            window_bytes: 512 << 20,
+            response_bytes: usize::MAX,
         }
     }
 }

@@ -9,10 +9,7 @@ use crate::memory_budget::MemoryBudget;
 use crate::options::Options;
 use crate::request_budget::RequestBudget;
 
-/// Default memory for receive windows beyond the initial ones, in bytes.
-pub(crate) const WINDOW_BUDGET_BYTES: usize = 512 << 20;
-
-/// Number of connections whose initial windows together are as large as that memory.
+/// Number of connections whose initial windows together are as large as [`Options::window_bytes`].
 const INITIAL_WINDOWS: usize = 128;
 
 /// Smallest and largest initial window of a connection, in bytes.
@@ -38,15 +35,14 @@ pub(crate) struct ServerBudgets {
 }
 
 impl ServerBudgets {
-    /// Creates the budgets, with `window_bytes` for receive windows beyond the initial ones.
-    pub(crate) fn new(options: &Options, window_bytes: usize) -> Self {
+    pub(crate) fn new(options: &Options) -> Self {
         let of_all = |bytes: usize| bytes.saturating_mul(options.threads);
-        let initial = u32::try_from(window_bytes / INITIAL_WINDOWS).unwrap_or(u32::MAX);
+        let initial = u32::try_from(options.window_bytes / INITIAL_WINDOWS).unwrap_or(u32::MAX);
         let requests = RequestBudget::new(of_all(options.thread_unfinished_max_bytes));
         Self {
             requests: Arc::new(requests),
-            responses: Arc::default(),
-            windows: Arc::new(WindowBudget::new(window_bytes)),
+            responses: Arc::new(MemoryBudget::new(options.response_bytes)),
+            windows: Arc::new(WindowBudget::new(options.window_bytes)),
             initial_window_bytes: initial.clamp(INITIAL_WINDOW_BYTES_MIN, INITIAL_WINDOW_BYTES_MAX),
             unsent_max_bytes: of_all(options.thread_unsent_max_bytes),
             unsent: Default::default(),

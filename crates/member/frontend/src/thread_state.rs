@@ -93,7 +93,7 @@ impl ThreadState {
     /// Creates the state of a thread that shares no budgets with others.
     #[cfg(test)]
     pub(crate) fn new(options: Options, clock: Clock, metrics: Arc<ThreadMetrics>) -> Rc<Self> {
-        let budgets = ServerBudgets::new(&options, crate::server_budgets::WINDOW_BUDGET_BYTES);
+        let budgets = ServerBudgets::new(&options);
         Self::with_budgets(options, budgets, clock, metrics)
     }
 
@@ -359,9 +359,10 @@ mod tests {
         let options = Options {
             threads: 2,
             thread_streams_max: 128,
+            window_bytes: 1 << 20,
             ..Options::default()
         };
-        let budgets = ServerBudgets::new(&options, 1 << 20);
+        let budgets = ServerBudgets::new(&options);
         let [busy, other] = [(); 2].map(|()| {
             let options = options.clone();
             let budgets = budgets.clone();
@@ -379,9 +380,10 @@ mod tests {
         let options = Options {
             threads: 1,
             thread_streams_max: 1_000,
+            window_bytes: 1 << 20,
             ..Options::default()
         };
-        let budgets = ServerBudgets::new(&options, 1 << 20);
+        let budgets = ServerBudgets::new(&options);
         let thread = ThreadState::with_budgets(options, budgets, Clock::start(), Arc::default());
         for (weight, accepted) in [(1, 800), (100, 8)] {
             let mut calls = Vec::new();

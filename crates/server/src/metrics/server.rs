@@ -32,8 +32,8 @@ impl MetricsServer {
         for listener in &listeners {
             tracing::info!(address = listener.address(), "serving metrics");
         }
-        let (mut listener_server, stop) = MetricsListener::with_listeners(listeners, parts.clock);
-        listener_server.set_connections_max(ConnectionLimits::of_process(parts.threads).metrics);
+        let connections_max = ConnectionLimits::of_process(parts.threads).metrics;
+        let (listener_server, stop) = MetricsListener::new(listeners, parts.clock, connections_max);
         // The mailbox after those of the connection threads belongs to this thread.
         let thread_index = parts.threads;
         let mut parts = parts.clone();

@@ -145,8 +145,7 @@ fn api_server(
     let counted = shared.clone();
     registry.add_source(move |text| http::write_metrics(&counted, text));
     let registry = Arc::new(registry);
-    let mut server =
-        ApiServer::with_listeners(listeners, &shared.options.server, Clock::start(), &registry);
+    let mut server = ApiServer::new(listeners, &shared.options.server, Clock::start(), &registry);
     let mut http_options = HttpOptions::default();
     http_options.has_gateway = false;
     server.set_http_options(http_options);

@@ -11,6 +11,7 @@ use h2::SendStream;
 use h2::client::{ResponseFuture, SendRequest};
 use http::{HeaderMap, Request, Response};
 use prost::Message as _;
+use quorate_frontend::Traffic;
 use quorate_frontend::{
     ApiServer, Call, Clock, HttpOptions, HttpRequest, HttpResponse, LocalBoxFuture, Message,
     Method, Options, Registry, RequestStream, ResponseSink, Service, Status, Stop, UnaryResponse,
@@ -178,8 +179,12 @@ impl TestServer {
         let addr = listener.local_addr().unwrap();
         let seen = Arc::new(Seen::default());
         let registry = Arc::new(Registry::new(options.threads));
-        let mut server =
-            ApiServer::new(vec![listener], &options, Clock::start(), &registry).unwrap();
+        let mut server = ApiServer::new(
+            vec![(listener.into(), Traffic::GrpcAndHttp)],
+            &options,
+            Clock::start(),
+            &registry,
+        );
         server.set_http_options(http);
         let threads = server
             .workers

@@ -327,13 +327,10 @@ impl Setup {
         }
         let options = Options {
             threads: THREADS,
+            response_bytes: self.response_bytes.unwrap_or(usize::MAX),
             ..self.options.clone()
         };
-        let mut server =
-            ApiServer::with_listeners(vec![(listener, self.traffic)], &options, clock, registry);
-        if let Some(bytes) = self.response_bytes {
-            server.set_response_budget(bytes);
-        }
+        let mut server = ApiServer::new(vec![(listener, self.traffic)], &options, clock, registry);
         let mut http = self.http.clone();
         if self.has_client_cert_auth {
             http.reject_common_names(handles.auth.clone());

@@ -44,7 +44,7 @@ pub(crate) fn check(input: &[u8]) -> Option<()> {
     options.drop_v2_keys = flags & 1 != 0;
     options.v2_prefix = (flags & 2 != 0).then(|| "/v2".to_owned());
     options.now_ns = Some(1 << 60);
-    take_over(&disk, &dirs, &options, &mut |_| {}).ok()?;
+    take_over(&disk, &dirs, &options, &mut |_| {}, &|_, _| Ok(())).ok()?;
     let opened = Wal::open(disk, Path::new(WAL), options.wal);
     opened.expect("a log that was taken over opens");
     Some(())

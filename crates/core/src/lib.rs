@@ -227,9 +227,8 @@ pub use driver::image::{
     IncomingImage, InitialMember, RESTORING, ROWS_SUFFIX, RestoreConfig, Restored, RowDecoder,
     RowEncoder, RowSnapshotInfo, Sequential, SnapshotInfo, backend_path, bump_revision,
     check_image, check_image_with, has_new_history, image_file, import_copy, import_image,
-    import_image_through, install_image, install_rows, is_received_file, mark_new_history,
-    new_history_path, rename_received, rename_received_for_removal, restore_backup, rows_file,
-    unmark_new_history,
+    install_image, install_rows, is_received_file, mark_new_history, new_history_path,
+    rename_received, rename_received_for_removal, restore_backup, rows_file, unmark_new_history,
 };
 pub use driver::lag_watchdog::{LAG_CHECK_MS, LagWatchdog};
 pub use driver::replacement::{ReplacementStep, replacement_steps};

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use prost::Message as _;
 use quorate_backend::{Backend, Options, Revision, Table};
-use quorate_core::{BACKEND_FILE, BboltEncoder, Import, import_image};
+use quorate_core::{BACKEND_FILE, BboltEncoder, Import, Sequential, import_image};
 use quorate_disk::RealDisk;
 use quorate_integration_tests::cluster::{Cluster, Place};
 use quorate_integration_tests::http1::{Request, http_get};
@@ -76,7 +76,7 @@ fn change_value_on_disk(cluster: &Cluster, place: Place, value: &'static str) {
     let dir = tempfile::tempdir().unwrap();
     let copy = open_backend(&dir.path().join(BACKEND_FILE));
     let image = ImageReader::open(&RealDisk, &of_etcd).unwrap();
-    import_image(&image, &copy, Import::default()).unwrap();
+    import_image(&image, &copy, Import::default(), &mut Sequential).unwrap();
     change_value(&copy, value);
     let mut changed = BboltEncoder::open(copy.read().unwrap()).unwrap();
     let mut file = File::create(&of_etcd).unwrap();

@@ -60,7 +60,7 @@ impl Host {
                 };
                 let disk = Arc::new(disk) as Arc<dyn Disk>;
                 let dirs = Directories::new(Path::new(DATA_DIR), None);
-                let taken = take_over(&disk, &dirs, &options, &mut |_| {});
+                let taken = take_over(&disk, &dirs, &options, &mut |_| {}, &|_, _| Ok(()));
                 taken.map(drop).map_err(bootstrap::Error::TakeOver)
             }),
             _ => self.state.write(&mut dir, plan),

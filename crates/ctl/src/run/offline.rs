@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use quorate_backend::{Backend, DefragmentOptions, Options, Table};
 use quorate_core::quorate_mvcc::{self, HashKv, Store};
-use quorate_core::{BACKEND_FILE, Import, backend_path, import_image};
+use quorate_core::{BACKEND_FILE, Import, Sequential, backend_path, import_image};
 use quorate_disk::{CopyOnWriteDisk, Disk, RealDisk};
 use quorate_etcd_data::{Directories, Format, defragment_etcd};
 use quorate_go_std::pflag::Flags;
@@ -248,7 +248,7 @@ pub(super) fn load_image(image: &ImageReader, path: &Path) -> AnyResult<Backend>
     std::fs::remove_file(file)?;
     // NFS keeps an open file under a hidden name, so the empty directory may remain there.
     drop(dir);
-    import_image(image, &backend, Import::default())?;
+    import_image(image, &backend, Import::default(), &mut Sequential)?;
     Ok(backend)
 }
 

@@ -92,35 +92,22 @@ pub struct TakeOver {
     pub unsaved_entries: u64,
 }
 
-/// Converts a directory of etcd to Quorate's format, after completing an interrupted conversion. Returns `None` if there is no
-/// member of etcd to convert; an empty database of etcd is then removed. A directory of Quorate costs only a few lookups.
-///
-/// # Errors
-/// See [`Error`].
-///
-/// # Durability
-/// The new files are durable and in place when this returns.
-pub fn take_over(
-    disk: &Arc<dyn Disk>,
-    dirs: &Directories,
-    options: &Options,
-    progress: &mut dyn FnMut(Progress<'_>),
-) -> Result<Option<TakeOver>, Error> {
-    take_over_if(disk, dirs, options, progress, &|_, _| Ok(()))
-}
-
 /// Decides whether a member is converted. It gets the member's id, and the members at the end of its log. An error is the reason
 /// not to convert it.
 pub type MemberCheck<'a> = dyn Fn(u64, &[ClusterMember]) -> Result<(), String> + 'a;
 
-/// Converts a directory as [`take_over`] does, if `check` passes. That is called before the conversion writes anything.
+/// Converts a directory of etcd to Quorate's format, if `check` passes. That is called before the conversion writes anything.
 ///
-/// First it repairs what a copy or a crash has left: a Quorate database without its link gets back the name
-/// `quorate.db`, and a committed conversion is completed. Returns `None` if there is no member of etcd to convert.
+/// First it repairs what a copy or a crash has left: a Quorate database without its link gets back the name `quorate.db`, and a
+/// committed conversion is completed. Returns `None` if there is no member of etcd to convert; an empty database of etcd is then
+/// removed. A directory of Quorate costs only a few lookups.
 ///
 /// # Errors
-/// [`Error::Refused`] with the reason that `check` gives, and the errors of [`take_over`].
-pub fn take_over_if(
+/// [`Error::Refused`] with the reason that `check` gives, or another [`Error`].
+///
+/// # Durability
+/// The new files are durable and in place when this returns.
+pub fn take_over(
     disk: &Arc<dyn Disk>,
     dirs: &Directories,
     options: &Options,
@@ -199,7 +186,7 @@ pub fn needs_take_over(disk: &dyn Disk, dirs: &Directories) -> bool {
         || !matches!(find_format(disk, dirs), Ok(None | Some(Format::Quorate)))
 }
 
-/// Makes the checks of [`take_over_if`] without changing anything or keeping a lock, so that etcd may still run. Returns the member
+/// Makes the checks of [`take_over`] without changing anything or keeping a lock, so that etcd may still run. Returns the member
 /// and the estimated size of the new files; `None` if there is nothing to convert.
 ///
 /// # Errors

@@ -82,7 +82,7 @@ pub use error::Error;
 pub use export_log::export_log;
 pub use from_etcd::{
     MemberCheck, NewCluster, Options, Progress, TakeOver, check_take_over, is_in_use,
-    needs_take_over, take_over, take_over_if,
+    needs_take_over, take_over,
 };
 pub use inspect::{Inspection, StartAction, inspect};
 pub use kept_files::{KeptFiles, drop_etcd_files, kept_files};

@@ -134,7 +134,7 @@ impl SimulatedEtcd {
         let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
         let mut options = Options::default();
         options.wal.segment_bytes = 16 << 10;
-        crate::take_over(&disk, &self.dirs, &options, &mut |_| {})?;
+        crate::take_over(&disk, &self.dirs, &options, &mut |_| {}, &|_, _| Ok(()))?;
         let opened = Wal::open(disk, &self.dirs.wal, options.wal);
         Ok(opened.expect("a log that was taken over opens").1)
     }

@@ -6,19 +6,21 @@
 //!
 //! Source: systemd's JOURNAL_NATIVE_PROTOCOL.md; etcd v3.7.1 client/pkg/logutil/zap_journal.go `journalWriter`.
 
+use std::fs::File;
 use std::io::{self, IoSlice, Write};
 use std::mem::MaybeUninit;
 use std::os::fd::AsFd as _;
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
 use rustix::io::{Errno, retry_on_intr};
+use rustix::net::SendFlags;
 use rustix::net::{
     SendAncillaryBuffer, SendAncillaryMessage, SocketAddrUnix, sendmsg_addr, sendto,
 };
 
 use crate::Level;
-use crate::system::{NO_SIGNAL, sealed_file};
 
 /// Socket on which the journal of systemd takes entries.
 pub const JOURNAL_SOCKET: &str = "/run/systemd/journal/socket";
@@ -62,7 +64,14 @@ impl Journal {
             priority(level),
             self.identifier
         );
-        let send = || sendto(&self.socket, entry.as_bytes(), NO_SIGNAL, &self.address);
+        let send = || {
+            sendto(
+                &self.socket,
+                entry.as_bytes(),
+                SendFlags::NOSIGNAL,
+                &self.address,
+            )
+        };
         match retry_on_intr(send) {
             Ok(_) => Ok(()),
             Err(Errno::MSGSIZE | Errno::NOBUFS) => self.send_as_file(&entry),
@@ -79,7 +88,13 @@ impl Journal {
         control.push(SendAncillaryMessage::ScmRights(&descriptors));
         let empty = [IoSlice::new(&[])];
         retry_on_intr(|| {
-            sendmsg_addr(&self.socket, &self.address, &empty, &mut control, NO_SIGNAL)
+            sendmsg_addr(
+                &self.socket,
+                &self.address,
+                &empty,
+                &mut control,
+                SendFlags::NOSIGNAL,
+            )
         })?;
         Ok(())
     }
@@ -132,6 +147,16 @@ fn priority(level: Level) -> u8 {
         Level::Error => 3,
         Level::Panic | Level::Fatal => 2,
     }
+}
+
+/// Returns a file in memory with these bytes, which nobody can change.
+fn sealed_file(bytes: &[u8]) -> io::Result<File> {
+    let flags = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
+    let mut file = File::from(memfd_create("journal-entry", flags)?);
+    file.write_all(bytes)?;
+    let seals = SealFlags::SEAL | SealFlags::SHRINK | SealFlags::GROW | SealFlags::WRITE;
+    fcntl_add_seals(&file, seals)?;
+    Ok(file)
 }
 
 #[cfg(test)]

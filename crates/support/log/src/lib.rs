@@ -31,7 +31,6 @@ mod rotated_files;
 mod rotation;
 mod sampler;
 mod subscriber;
-mod system;
 
 pub use journal::JOURNAL_SOCKET;
 pub use level::Level;

@@ -9,6 +9,5 @@
 //! lends its name to its thread. Only threads that decode or apply transactions have a large stack (`TXN_STACK_BYTES`).
 
 mod pool;
-mod system;
 
 pub use pool::{PoolOptions, STACK_BYTES, ThreadPool};

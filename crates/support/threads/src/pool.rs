@@ -8,8 +8,6 @@ use std::{fmt, io, thread};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
-use crate::system;
-
 /// Time after which an idle thread ends, unless the pool keeps it.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(10);
 
@@ -236,18 +234,25 @@ impl Shared {
     fn run_job(&self, job: Job) {
         let has_own_name = job.name != self.options.name;
         if has_own_name {
-            system::set_thread_name(job.name);
+            set_thread_name(job.name);
         }
         // The panic hook has reported it.
         let _ = catch_unwind(AssertUnwindSafe(job.work));
         if has_own_name {
-            system::set_thread_name(self.options.name);
+            set_thread_name(self.options.name);
         }
     }
 
     fn stop(&self) {
         self.state.lock().is_stopped = true;
         self.has_work.notify_all();
+    }
+}
+
+/// Sets the name that profiles and `top` show for the calling thread.
+fn set_thread_name(name: &str) {
+    if let Ok(name) = std::ffi::CString::new(name) {
+        let _ = rustix::thread::set_name(&name);
     }
 }
 

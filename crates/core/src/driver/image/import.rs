@@ -65,7 +65,7 @@ impl BatchPipeline for Sequential {
     }
 }
 
-/// Imports an image into a new backend and checks each row.
+/// Imports an image into a new backend, and checks each row. The rows pass through `pipeline`.
 ///
 /// # Errors
 /// Returns an error if the image is damaged or the backend cannot be written. The backend is unusable then; its applied
@@ -77,18 +77,6 @@ impl BatchPipeline for Sequential {
 /// # Durability
 /// All rows are durable when this function returns. The applied index becomes durable last.
 pub fn import_image(
-    image: &ImageReader,
-    backend: &Backend,
-    import: Import,
-) -> Result<SnapshotInfo, ImageError> {
-    import_image_with(image, backend, import, &mut Sequential)
-}
-
-/// Does the same as [`import_image`], but moves the rows through `pipeline`.
-///
-/// # Errors
-/// Those of [`import_image`], and those of the pipeline.
-pub fn import_image_through(
     image: &ImageReader,
     backend: &Backend,
     import: Import,

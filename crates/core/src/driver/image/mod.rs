@@ -17,7 +17,7 @@ mod row_source;
 pub use check::{SnapshotInfo, check_image, check_image_with};
 pub use error::ImageError;
 pub use export::{BboltEncoder, BboltSizer};
-pub use import::{BatchPipeline, Import, Sequential, import_image, import_image_through};
+pub use import::{BatchPipeline, Import, Sequential, import_image};
 pub use new_history_marker::{
     has_new_history, mark_new_history, new_history_path, unmark_new_history,
 };

@@ -126,7 +126,7 @@ fn imported_image_creates_equal_backend() {
     let facts = check_image(&reader).unwrap();
     let copy = open(&disk, "/data/copy");
     assert_eq!(
-        import_image(&reader, &copy, Import::default()).unwrap(),
+        import_image(&reader, &copy, Import::default(), &mut Sequential).unwrap(),
         facts
     );
     assert_eq!((facts.consistent_index, facts.term), (304, 2));

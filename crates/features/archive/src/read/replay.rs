@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorate_backend::{Applied, Backend, Table, TableRow};
 use quorate_core::{
     Applier, ApplyError, BatchPipeline, BboltEncoder, CommittedEntry, ImageError, Import, Request,
-    Stores, bump_revision, import_image_through,
+    Stores, bump_revision, import_image,
 };
 use quorate_disk::{Disk, OpenMode};
 use quorate_proto::Version;
@@ -225,7 +225,7 @@ impl Replay {
         };
         // `ReplayOptions` implements `BatchPipeline`, and interrupts the import when `goes_on` returns false.
         let mut pipeline = options;
-        match import_image_through(&image, &backend, import, &mut pipeline) {
+        match import_image(&image, &backend, import, &mut pipeline) {
             Err(_) if !(options.goes_on)() => return Err(Error::GivenUp),
             Ok(info) if info.consistent_index == index => {}
             Ok(_) => return Err(Fault::changed("its index does not match its name").of(&path)),

@@ -247,7 +247,9 @@ fn keys_of_the_v2_api_are_dropped_only_on_request() {
     assert!(matches!(rejection(&member), Error::V2Keys { count: 5 }));
     let mut options = options();
     options.drop_v2_keys = true;
-    let taken = take_over(&member.shared(), &dirs(), &options, &mut |_| {});
+    let taken = take_over(&member.shared(), &dirs(), &options, &mut |_| {}, &|_, _| {
+        Ok(())
+    });
     assert_eq!(taken.unwrap().unwrap().v2_keys, 5);
 }
 
@@ -263,7 +265,11 @@ fn database_without_a_log_becomes_a_new_cluster_only_if_it_is_a_backup_or_on_req
             },
             is_forced,
         });
-        let run = || take_over(&member.shared(), &dirs(), &options, &mut |_| {});
+        let run = || {
+            take_over(&member.shared(), &dirs(), &options, &mut |_| {}, &|_, _| {
+                Ok(())
+            })
+        };
         member
             .disk
             .remove_file(&path_ending(&member, "/wal", ".wal"))

@@ -86,7 +86,9 @@ impl Member {
     }
 
     pub(crate) fn take_over(&self) -> Result<Option<TakeOver>, Error> {
-        take_over(&self.shared(), &dirs(), &options(), &mut |_| {})
+        take_over(&self.shared(), &dirs(), &options(), &mut |_| {}, &|_, _| {
+            Ok(())
+        })
     }
 
     /// Returns all files and directories below a directory, by their relative paths. A directory has no content.

@@ -5,7 +5,7 @@ use quorate_proto::raftpb::{ConfChange, ConfChangeType};
 
 use super::*;
 use crate::simulated_etcd::{Rows, SimulatedEtcd, rows};
-use crate::{Options, TakeOver, take_over, take_over_if};
+use crate::{Options, TakeOver, take_over};
 
 /// Kind and data of an entry.
 type Data = (EntryType, Vec<u8>);
@@ -98,7 +98,7 @@ fn convert(etcd: &SimulatedEtcd, v2_prefix: Option<&str>) -> Result<TakeOver, u6
     options.wal.segment_bytes = 16 << 10;
     options.now_ns = Some(100);
     options.v2_prefix = v2_prefix.map(str::to_owned);
-    match take_over(&disk, &etcd.dirs, &options, &mut |_| {}) {
+    match take_over(&disk, &etcd.dirs, &options, &mut |_| {}, &|_, _| Ok(())) {
         Err(Error::V2Keys { count }) => Err(count),
         taken => Ok(taken.unwrap().unwrap()),
     }
@@ -190,7 +190,7 @@ fn check_sees_members_that_are_not_applied_yet_and_its_refusal_changes_nothing()
     let before = names();
     let disk: Arc<dyn Disk> = Arc::new(etcd.disk.clone());
     let options = Options::default();
-    let result = take_over_if(&disk, &etcd.dirs, &options, &mut |_| {}, &|own, all| {
+    let result = take_over(&disk, &etcd.dirs, &options, &mut |_| {}, &|own, all| {
         Err(format!("{own:x} of {}", all.len()))
     });
     assert!(matches!(result, Err(Error::Refused(reason)) if reason == "a of 2"));
@@ -217,7 +217,7 @@ fn check_sees_a_peer_url_until_its_removal_is_committed() {
         let etcd = member(&[vec![add_member(0xb)], entries].concat(), Rows::new());
         let disk: Arc<dyn Disk> = Arc::new(etcd.disk.clone());
         let options = Options::default();
-        let result = take_over_if(&disk, &etcd.dirs, &options, &mut |_| {}, &|_, all| {
+        let result = take_over(&disk, &etcd.dirs, &options, &mut |_| {}, &|_, all| {
             let other = all.iter().find(|member| member.id == 0xb);
             Err(other.map_or(String::new(), |member| member.peer_urls.join(",")))
         });

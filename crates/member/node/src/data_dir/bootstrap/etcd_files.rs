@@ -9,7 +9,7 @@ use quorate_core::humanized;
 use quorate_disk::Disk;
 use quorate_etcd_data::{
     Directories, Format, MemberCheck, MemberState, NewCluster, Progress, TakeOver, check_take_over,
-    drop_etcd_files, kept_files, take_over_if,
+    drop_etcd_files, kept_files,
 };
 use quorate_net::unix_time_ns;
 use quorate_proto::{ClusterId, MemberId, Version};
@@ -96,7 +96,7 @@ pub(crate) fn take_over(
     };
     let dirs = directories(options);
     let check = with_peer_check(check_flags, config);
-    let result = take_over_if(disk, &dirs, &conversion, &mut log_progress, &check);
+    let result = quorate_etcd_data::take_over(disk, &dirs, &conversion, &mut log_progress, &check);
     if let Some(taken) = result.map_err(Error::TakeOver)? {
         log_warnings(&taken);
         tracing::info!(

@@ -5,12 +5,12 @@ pub(crate) use quorate_insight::text::prefix_end;
 
 /// Returns the key and the range end for all keys with a prefix, which may be empty.
 pub(crate) fn prefix_range(prefix: &[u8]) -> (Bytes, Bytes) {
-    let key = if prefix.is_empty() { FROM_KEY } else { prefix };
+    let key = if prefix.is_empty() { OPEN_END } else { prefix };
     (key.to_vec().into(), prefix_end(prefix).into())
 }
 
 /// Range end for all keys from the first one on.
-pub(crate) const FROM_KEY: &[u8] = b"\0";
+pub(crate) const OPEN_END: &[u8] = b"\0";
 
 #[cfg(test)]
 mod tests {

@@ -10,7 +10,7 @@ use quorate_proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 
 use crate::failure::{Failure, Outcome};
 use crate::go::quote::quote;
-use crate::range::{FROM_KEY, prefix_end};
+use crate::range::{OPEN_END, prefix_end};
 use crate::terminal::{print_error, read_all};
 
 /// Time that the user has to interrupt the deletion of a range.
@@ -102,10 +102,10 @@ fn key_and_range_end(flags: &Flags, key: &[u8], end: Option<&Vec<u8>>) -> Outcom
         Some(end) => (Bytes::copy_from_slice(key), Bytes::from(end.clone())),
         // An empty key is invalid, so all keys are selected with `\0` as both the key and the range end.
         None if (prefix || from_key) && key.is_empty() => {
-            (Bytes::from_static(FROM_KEY), Bytes::from_static(FROM_KEY))
+            (Bytes::from_static(OPEN_END), Bytes::from_static(OPEN_END))
         }
         None if prefix => (Bytes::copy_from_slice(key), Bytes::from(prefix_end(key))),
-        None if from_key => (Bytes::copy_from_slice(key), Bytes::from_static(FROM_KEY)),
+        None if from_key => (Bytes::copy_from_slice(key), Bytes::from_static(OPEN_END)),
         None => (Bytes::copy_from_slice(key), Bytes::new()),
     })
 }

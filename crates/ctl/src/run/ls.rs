@@ -8,7 +8,7 @@ use super::Invocation;
 use super::insight::Remote;
 use crate::failure::{Failure, Outcome};
 use crate::print::Format;
-use crate::range::FROM_KEY;
+use crate::range::OPEN_END;
 use crate::terminal::print;
 
 /// Number of keys in one read.
@@ -43,7 +43,7 @@ pub(super) async fn ls(invocation: Invocation) -> Outcome {
             };
         }
         print(output.as_bytes());
-        if !page.more || request.key == FROM_KEY || !request.key.starts_with(&prefix) {
+        if !page.more || request.key == OPEN_END || !request.key.starts_with(&prefix) {
             return Ok(());
         }
     }

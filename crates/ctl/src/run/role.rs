@@ -13,7 +13,7 @@ use quorate_proto::etcdserverpb::{
 
 use super::Invocation;
 use crate::failure::{Failure, Outcome};
-use crate::range::{FROM_KEY, prefix_end};
+use crate::range::{OPEN_END, prefix_end};
 use crate::terminal::print;
 
 /// Fails unless there is exactly one argument. `what` names the subcommand in the error text.
@@ -167,7 +167,7 @@ pub(super) async fn revoke_permission(invocation: Invocation) -> Outcome {
 fn revoked_line(role: &[u8], key: &[u8], end: &[u8]) -> Vec<u8> {
     let parts: &[&[u8]] = match end {
         b"" => &[b"Permission of key ", key],
-        FROM_KEY => &[b"Permission of range [", key, b", <open ended>"],
+        OPEN_END => &[b"Permission of range [", key, b", <open ended>"],
         _ => &[b"Permission of range [", key, b", ", end, b")"],
     };
     [&parts.concat()[..], b" is revoked from role ", role].concat()
@@ -199,13 +199,13 @@ fn permission_range(flags: &Flags, args: &[Vec<u8>]) -> Outcome<(Vec<u8>, Vec<u8
         ));
     }
     let end = if from_key || (prefix && key.is_empty()) {
-        FROM_KEY.to_vec()
+        OPEN_END.to_vec()
     } else if prefix {
         prefix_end(key)
     } else {
         Vec::new()
     };
-    let key = if key.is_empty() { FROM_KEY } else { key };
+    let key = if key.is_empty() { OPEN_END } else { key };
     Ok((key.to_vec(), end))
 }
 

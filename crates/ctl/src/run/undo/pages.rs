@@ -14,7 +14,7 @@ use super::old_state;
 use super::old_state::other_history;
 use super::report::TextOutput;
 use crate::failure::{Failure, Outcome};
-use crate::range::FROM_KEY;
+use crate::range::OPEN_END;
 use crate::run::backup::opened::Location;
 use crate::run::invocation::{Connected, to_failure};
 use crate::run::past::header;
@@ -118,7 +118,7 @@ impl<'a> Pages<'a> {
                 self.request.key = self.selection.skip_to(&last.key).into();
             }
             let end = &self.request.range_end;
-            self.has_more = page.more && (end == FROM_KEY || self.request.key < end);
+            self.has_more = page.more && (end == OPEN_END || self.request.key < end);
             self.page = page.kvs.into();
             self.page.retain(|kv| self.selection.contains(&kv.key));
         }

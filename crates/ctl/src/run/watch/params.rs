@@ -8,7 +8,7 @@ use quorate_go_std::pflag::{Flags, ParseError};
 use crate::cli::commands::WATCH;
 use crate::failure::{Failure, Outcome};
 use crate::go::quote::quote;
-use crate::range::{FROM_KEY, prefix_end};
+use crate::range::{OPEN_END, prefix_end};
 
 const BAD_ARGS: &str = "bad number of arguments";
 const ENV_CONFLICT: &str = "bad number of arguments (found conflicting environment key)";
@@ -143,7 +143,7 @@ pub(super) fn parse_watch(
     let (key, range_end) = match end {
         Some(_) if prefix => return Err("`range_end` and `--prefix` are mutually exclusive"),
         Some(end) => (key.clone(), end.clone()),
-        None if prefix && key.is_empty() => (FROM_KEY.to_vec(), FROM_KEY.to_vec()),
+        None if prefix && key.is_empty() => (OPEN_END.to_vec(), OPEN_END.to_vec()),
         None if prefix => (key.clone(), prefix_end(key)),
         None => (key.clone(), Vec::new()),
     };

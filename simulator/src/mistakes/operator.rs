@@ -450,6 +450,15 @@ impl Run {
         let mut hosts = Vec::from_iter(self.hosts.values());
         hosts.sort_by_key(|host| !host.flags.is_survivor());
         let Some(leader) = hosts.iter().find_map(|host| self.leader_of(host.address)) else {
+            // A member that keeps exiting completes a quorum after each start, so no survivor takes over while it has its data.
+            if let Some(number) = self
+                .dispensable_member_that_keeps_exiting()
+                .filter(|_| replaces)
+            {
+                self.host(number).asks_for_replacement = false;
+                self.coverage.hit("member was replaced on its own advice");
+                self.empty(number);
+            }
             self.choose_survivor();
             return;
         };
@@ -459,9 +468,7 @@ impl Run {
             let keeps_exiting = std::mem::take(&mut self.host(number).asks_for_replacement);
             if keeps_exiting && replaces && number != leader {
                 self.coverage.hit("member was replaced on its own advice");
-                self.note(&format!("the operator empties m{number}"));
-                self.stop(number, None);
-                self.swap_volume(number, SimDisk::new(self.now_ms));
+                self.empty(number);
                 continue;
             }
             let host = &self.hosts[&number];
@@ -478,13 +485,26 @@ impl Run {
                 .or(stopped)
                 .map_or(awaits_rejoin && replaces, is_apart)
             {
-                self.note(&format!("the operator empties m{number}"));
-                self.stop(number, None);
-                self.swap_volume(number, SimDisk::new(self.now_ms));
+                self.empty(number);
             } else if host.member().is_some() && self.leader_of(number).is_none() {
                 self.stop(number, None);
             }
         }
+    }
+
+    /// Returns a host that has exited with the advice to replace it, if another host can be the survivor.
+    fn dispensable_member_that_keeps_exiting(&self) -> Option<u64> {
+        let host = self.hosts.values().find(|host| host.asks_for_replacement)?;
+        let can_survive =
+            |other: &Host| other.address != host.address && other.has_log_and_database();
+        self.hosts.values().any(can_survive).then_some(host.address)
+    }
+
+    /// Stops a host, and gives it an empty volume.
+    fn empty(&mut self, number: u64) {
+        self.note(&format!("the operator empties m{number}"));
+        self.stop(number, None);
+        self.swap_volume(number, SimDisk::new(self.now_ms));
     }
 
     /// Takes the wrong flags away, and names a survivor. Returns false if there is none.

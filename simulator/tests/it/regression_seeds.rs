@@ -147,6 +147,8 @@ fn mark_of_one_writer_does_not_date_the_entries_of_another() {
 #[test]
 fn advice_of_a_member_that_keeps_exiting_is_a_way_out() {
     assert_reaches(4_000_842_600_251, "member was replaced on its own advice");
+    // Here nobody leads whenever the operator looks.
+    assert_reaches(4_000_107_009_439, "member was replaced on its own advice");
 }
 
 /// In each seed, a database does not open during a start, and no other member helps in time.

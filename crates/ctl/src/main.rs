@@ -1,11 +1,14 @@
 //! The command line `quoratectl`: etcdctl's commands, flags, exit codes and output.
 //!
-//! [`cli`] parses the arguments into a command and its flags. [`run`] executes the command through [`quorate_client`].
+//! [`cli`] parses the arguments into a command and its flags. Each of the [`commands`] has its own module, and uses
+//! [`quorate_client`] and the [`shared`] code.
 //! [`print`](mod@print) formats responses as etcdctl does, and [`go`] implements the text functions of Go's standard
 //! library that etcdctl uses. If the program is started as `etcdctl` or `etcdutl`, it has the commands of that program.
-//! Under the name of a script of Bitnami's image it does that script's work ([`run::bundled`]).
+//! Under the name of a script of Bitnami's image it does that script's work ([`bundled`]).
 
+mod bundled;
 mod cli;
+mod commands;
 mod failure;
 mod go;
 mod input;
@@ -14,7 +17,7 @@ mod metrics;
 mod print;
 mod progress;
 mod range;
-mod run;
+mod shared;
 mod shell_words;
 mod spool;
 mod terminal;
@@ -34,10 +37,10 @@ fn main() -> ExitCode {
         args.remove(0)
     };
     // As PID 1 of a container, the program ignores SIGINT and SIGTERM unless it installs a handler.
-    let outcome = run::interrupt::end_init_on_signal().and_then(|()| {
-        match run::bundled::main(&program, &args) {
+    let outcome = shared::interrupt::end_init_on_signal().and_then(|()| {
+        match bundled::main(&program, &args) {
             Some(script_outcome) => script_outcome,
-            None => run::main(program_name(&program), &args),
+            None => cli::main(program_name(&program), &args),
         }
     });
     match outcome {

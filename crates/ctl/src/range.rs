@@ -1,6 +1,7 @@
 //! Ends of key ranges.
 
 use bytes::Bytes;
+
 pub(crate) use quorate_insight::text::prefix_end;
 
 /// Returns the key and the range end for all keys with a prefix, which may be empty.

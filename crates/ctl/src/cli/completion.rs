@@ -7,7 +7,7 @@
 
 use quorate_go_std::pflag::{Flag, Kind};
 
-use super::command_tree::{Action, Chosen, choose};
+use super::command::{Arguments, Chosen, choose};
 use super::programs::root;
 
 /// Shells with their scripts, in which `PROGRAM` stands for the name of the program.
@@ -82,7 +82,7 @@ fn candidates(program: &str, before: &[Vec<u8>], word: &str) -> Option<(String, 
         return Some((value.to_owned(), values(flag)?));
     }
     let command = chosen.command();
-    let candidates = match command.action {
+    let candidates = match command.run.map(|_| command.arguments) {
         _ if word.starts_with('-') => {
             let flags = chosen
                 .flags()
@@ -90,10 +90,10 @@ fn candidates(program: &str, before: &[Vec<u8>], word: &str) -> Option<(String, 
                 .map(|flag| (format!("--{}", flag.name), flag.usage));
             flags.chain([("--help".to_owned(), "show help")]).collect()
         }
-        Some(Action::Completion) => SCRIPTS.map(|(shell, _)| (shell.to_owned(), "")).into(),
+        Some(Arguments::Shells) => SCRIPTS.map(|(shell, _)| (shell.to_owned(), "")).into(),
         // The arguments of `help` are a command path of their own.
-        Some(Action::Help) => return candidates(program, &chosen.args, word),
-        Some(_) => return None,
+        Some(Arguments::Commands) => return candidates(program, &chosen.args, word),
+        Some(Arguments::Files) => return None,
         None => command
             .children
             .iter()

@@ -8,26 +8,24 @@
 
 use quorate_go_std::pflag::{Flag, Flags};
 
+use super::global_flags::{PASSWORD, USER};
 use crate::log;
 
 /// Prefix of all variables of this program.
 const PREFIX: &[u8] = b"ETCDCTL_";
-
-/// Variables that `watch` reads itself.
-const WATCH_VARIABLES: [&str; 2] = ["ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END"];
 
 /// Returns the name of a flag's variable.
 pub(crate) fn variable(flag: &str) -> String {
     format!("ETCDCTL_{}", flag.to_uppercase().replace('-', "_"))
 }
 
-/// Sets the flags in `inherited` from `environment` unless they were given. Returns the names of unknown variables. If
-/// `is_watch`, the variables that `watch` reads count as known.
+/// Sets the flags in `inherited` from `environment` unless they were given. Returns the names of unknown variables. The
+/// `own` variables of the command count as known.
 pub(crate) fn apply(
     flags: &mut Flags,
     inherited: &[&'static Flag],
     environment: &[(Vec<u8>, Vec<u8>)],
-    is_watch: bool,
+    own: &[&str],
 ) -> Vec<String> {
     let value_of = |flag: &str| {
         let name = variable(flag).into_bytes();
@@ -37,11 +35,11 @@ pub(crate) fn apply(
         Some(value)
     };
     // `--user NAME:PASSWORD` replaces the whole login of the environment, so `ETCDCTL_PASSWORD` must not be applied.
-    let replaces_login = flags.string("user").contains(':') && value_of("user").is_some();
+    let replaces_login = flags.string(USER.name()).contains(':') && value_of(USER.name()).is_some();
     let mut used = Vec::new();
     for flag in inherited {
         let name = variable(flag.name);
-        if flags.is_given(flag.name) || (replaces_login && flag.name == "password") {
+        if flags.is_given(flag.name) || (replaces_login && flag.name == PASSWORD.name()) {
             used.push(name.into_bytes());
         } else if let Some(value) = value_of(flag.name) {
             flags.set(flag.name, value);
@@ -59,8 +57,7 @@ pub(crate) fn apply(
             continue;
         }
         let name = String::from_utf8_lossy(name);
-        let is_read_by_watch = is_watch && !value.is_empty() && WATCH_VARIABLES.contains(&&*name);
-        if !is_read_by_watch {
+        if value.is_empty() || !own.contains(&&*name) {
             unknown.push(name.into_owned());
         }
     }
@@ -69,7 +66,8 @@ pub(crate) fn apply(
 
 #[cfg(test)]
 mod tests {
-    use super::super::commands::GLOBAL;
+    use super::super::flags::FlagSet as _;
+    use super::super::global_flags::GLOBAL;
     use super::*;
 
     fn pairs(pairs: &[(&str, &str)]) -> Vec<(Vec<u8>, Vec<u8>)> {
@@ -80,8 +78,7 @@ mod tests {
     }
 
     fn global() -> (Flags, Vec<&'static Flag>) {
-        static ALL: [Flag; 21] = GLOBAL;
-        (Flags::new(ALL.iter().collect()), ALL.iter().collect())
+        (Flags::new(GLOBAL.list()), GLOBAL.list())
     }
 
     #[test]
@@ -94,7 +91,7 @@ mod tests {
             ("ETCDCTL_USER", ""),
             ("ETCD_NAME", "x"),
         ]);
-        let warnings = apply(&mut flags, &all, &environment, false);
+        let warnings = apply(&mut flags, &all, &environment, &[]);
         assert_eq!(flags.string("write-out"), "json");
         assert!(!flags.bool("hex"));
         assert_eq!(warnings, ["ETCDCTL_API", "ETCDCTL_USER"]);
@@ -111,7 +108,7 @@ mod tests {
             ("ETCDCTL_USER", "root"),
             ("ETCDCTL_PASSWORD", "other"),
         ]);
-        assert!(apply(&mut flags, &all, &environment, false).is_empty());
+        assert!(apply(&mut flags, &all, &environment, &[]).is_empty());
         assert_eq!(flags.list("endpoints"), ["a"]);
         assert_eq!(
             [flags.string("user"), flags.string("password")],
@@ -123,7 +120,10 @@ mod tests {
     fn watch_variables_are_recognized_only_by_watch_command() {
         let environment = pairs(&[("ETCDCTL_WATCH_KEY", "k")]);
         let (mut flags, all) = global();
-        assert_eq!(apply(&mut flags, &all, &environment, true), [""; 0]);
-        assert_eq!(apply(&mut flags, &all, &environment, false).len(), 1);
+        assert_eq!(
+            apply(&mut flags, &all, &environment, &["ETCDCTL_WATCH_KEY"]),
+            [""; 0]
+        );
+        assert_eq!(apply(&mut flags, &all, &environment, &[]).len(), 1);
     }
 }

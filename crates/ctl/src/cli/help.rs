@@ -2,9 +2,18 @@
 
 use quorate_go_std::pflag::{Flag, Kind};
 
-use super::command_tree::{Chosen, Command};
-use super::commands::{GLOBAL, GROUPS};
+use super::command::{Chosen, Command, Heading};
+use super::flags::FlagSet as _;
+use super::global_flags::GLOBAL;
 use super::programs::is_etcdutl;
+
+const HEADINGS: [(Heading, &str); 5] = [
+    (Heading::KeyValue, "Key-value commands"),
+    (Heading::Maintenance, "Cluster maintenance commands"),
+    (Heading::Concurrency, "Concurrency commands"),
+    (Heading::Authentication, "Authentication commands"),
+    (Heading::Utility, "Utility commands"),
+];
 
 /// Returns the text of `--help`: description, usage, and how to list the global flags. For etcdutl, only the usage.
 pub(crate) fn help(chosen: &Chosen, program: &str) -> String {
@@ -12,11 +21,7 @@ pub(crate) fn help(chosen: &Chosen, program: &str) -> String {
         return usage(chosen, program);
     }
     let command = chosen.command();
-    let description = if command.long.is_empty() {
-        command.short
-    } else {
-        command.long
-    };
+    let description = command.long.unwrap_or(command.short);
     format!(
         "{}\n\n{}Use \"{program} options\" for a list of global command-line options (applies to all commands).\n",
         description.trim(),
@@ -30,18 +35,22 @@ pub(crate) fn usage(chosen: &Chosen, program: &str) -> String {
     let full_name = chosen.full_name(program);
     let parent_names = full_name.strip_suffix(command.name()).unwrap_or_default();
     let mut out = String::from("Usage:\n");
-    if command.action.is_some() {
+    if command.run.is_some() {
         out += &format!("  {parent_names}{} [flags]\n", command.usage);
     }
     if !command.children.is_empty() {
         out += &format!("  {full_name} [command]\n");
-        out += &children(command);
+        out += &children(command, chosen.path.len() == 1 && !is_etcdutl(chosen));
     }
     // Only etcdutl shows its global flags here. The other programs have the command `options` for them.
     let shows_global_flags = is_etcdutl(chosen);
     let is_root = chosen.path.len() == 1;
     if !is_root || shows_global_flags {
-        let flags = command.flags.iter().chain(command.persistent);
+        let flags = command
+            .flags
+            .list()
+            .into_iter()
+            .chain(command.persistent.list());
         let mut rows: Vec<Row> = flags.map(Row::of).collect();
         rows.push(Row {
             head: "  -h, --help".to_owned(),
@@ -52,7 +61,7 @@ pub(crate) fn usage(chosen: &Chosen, program: &str) -> String {
     }
     let mut inherited = chosen.inherited();
     if !shows_global_flags {
-        inherited.retain(|flag| GLOBAL.iter().all(|global| global.name != flag.name));
+        inherited.retain(|flag| GLOBAL.list().iter().all(|global| global.name != flag.name));
     }
     if !inherited.is_empty() {
         let rows = inherited.into_iter().map(Row::of).collect();
@@ -68,21 +77,21 @@ pub(crate) fn usage(chosen: &Chosen, program: &str) -> String {
 
 /// Returns the text of the command `options`.
 pub(crate) fn options() -> String {
-    let rows = table(GLOBAL.iter().map(Row::of).collect());
+    let rows = table(GLOBAL.list().into_iter().map(Row::of).collect());
     format!("The following options can be passed to any command:\n\n{rows}")
 }
 
-/// Returns the section of the usage that lists the subcommands, under their headings.
-fn children(command: &Command) -> String {
+/// Returns the section of the usage that lists the subcommands.
+fn children(command: &Command, has_headings: bool) -> String {
     /// Minimum width of the column of names.
     const NAME_WIDTH: usize = 11;
     let longest_name = command.children.iter().map(|c| c.name().len()).max();
     let width = longest_name.unwrap_or(0).max(NAME_WIDTH);
-    let list_group = |group: Option<usize>| {
+    let list_group = |group: Option<Heading>| {
         let mut children: Vec<&Command> = command
             .children
             .iter()
-            .filter(|c| c.group == group)
+            .filter(|c| group.is_none() || c.heading == group)
             .collect();
         children.sort_by_key(|c| c.name());
         let lines = children
@@ -90,11 +99,11 @@ fn children(command: &Command) -> String {
             .map(|c| format!("  {:width$} {}\n", c.name(), c.short));
         lines.collect::<String>()
     };
-    if command.children.iter().all(|c| c.group.is_none()) {
+    if !has_headings {
         return format!("\nAvailable Commands:\n{}", list_group(None));
     }
-    let groups = GROUPS.iter().enumerate();
-    groups
+    HEADINGS
+        .into_iter()
         .map(|(group, heading)| format!("\n{heading}\n{}", list_group(Some(group))))
         .collect()
 }
@@ -146,13 +155,13 @@ fn table(mut rows: Vec<Row>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::command_tree::choose;
-    use super::super::commands::ROOT;
+    use super::super::command::choose;
+    use super::super::programs::ETCDCTL;
     use super::*;
 
     fn help_of(args: &[&str]) -> String {
         let args: Vec<Vec<u8>> = args.iter().map(|a| a.as_bytes().to_vec()).collect();
-        help(&choose(&ROOT, "etcdctl", &args).unwrap(), "etcdctl")
+        help(&choose(&ETCDCTL, "etcdctl", &args).unwrap(), "etcdctl")
     }
 
     #[test]

@@ -4,7 +4,6 @@ mod ticks;
 mod turns;
 
 use std::io;
-use std::net::TcpListener;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -475,6 +474,8 @@ fn dispatch(queues: &[mpsc::Sender<Accepted>], next_thread: usize, mut accepted:
 
 #[cfg(test)]
 mod tests {
+    use std::net::TcpListener;
+
     use super::*;
 
     #[tokio::test]

@@ -4,7 +4,6 @@
 #![expect(clippy::print_stdout, reason = "what is tested is shown")]
 
 use std::path::Path;
-use std::thread;
 use std::time::Duration;
 
 use quorate_integration_tests::checker::Hash;
@@ -366,8 +365,10 @@ fn membership_changes_are_rejected_while_one_member_is_down() {
             expect_add_rejected(cluster, leader, &url, false, "Peer URLs already exists")
         });
         cluster.kill(down).unwrap();
-        // Members may notice a broken link only after a while.
-        thread::sleep(Duration::from_secs(2));
+        // Members may notice a broken link only after a while. A URL that exists is rejected until then too.
+        eventually("the loss is noticed", || {
+            expect_add_rejected(cluster, leader, &url, false, "unhealthy cluster")
+        });
         expect_add_rejected(
             cluster,
             leader,

@@ -9,6 +9,8 @@ mod upgrade;
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::time::UNIX_EPOCH;
 
 use quorate_integration_tests::polling::wait_for;
 use quorate_integration_tests::{Binary, Ctl, Server, ServerSetup, quoratectl};
@@ -164,6 +166,14 @@ fn restore_before_deletion(site: &Site, restorer: &Binary) {
         &site.backup("restore x.db --to-revision 7").unwrap_err(),
         &["does not cover"],
     );
+}
+
+/// Waits until a whole second has a second without writes on each side, and returns it as a value of `--to-time`.
+pub(crate) fn quiet_moment() -> String {
+    let now = UNIX_EPOCH.elapsed().unwrap();
+    let moment_s = now.as_secs() + 2;
+    std::thread::sleep(Duration::from_secs(moment_s + 1).saturating_sub(now));
+    format!("@{moment_s}")
 }
 
 #[test]

@@ -5,14 +5,14 @@ mod snapshot;
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::process::Command;
-use std::thread::sleep;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use quorate_integration_tests::{Binary, Client, Ctl, ServerSetup, ctl, quoratectl, runtime};
 use serde_json::{Value, json};
 use tonic::metadata::MetadataMap;
 use tonic_prost::ProstCodec;
 
+use super::quiet_moment;
 use super::{Site, wait_for};
 use crate::assertions::assert_has;
 use crate::healing;
@@ -60,8 +60,7 @@ fn a_deletion_is_undone_by_time_from_history_and_from_the_archive() {
     ] {
         ctl(line).unwrap();
     }
-    let moment = Instant::now();
-    sleep(Duration::from_secs(2));
+    let moment = quiet_moment();
     for line in [
         "del --prefix /",
         &format!("lease revoke {lease}"),
@@ -71,12 +70,7 @@ fn a_deletion_is_undone_by_time_from_history_and_from_the_archive() {
     ] {
         ctl(line).unwrap();
     }
-    let by_time = || {
-        format!(
-            "rollback / --to-time {}ms~ago",
-            moment.elapsed().as_millis() - 1_000
-        )
-    };
+    let by_time = || format!("rollback / --to-time {moment}");
     let listed = ctl(&format!("{} --dry-run", by_time())).unwrap();
     assert_has(&listed, &["is revision 5;", "the cluster's history"]);
     assert_has(
@@ -113,11 +107,10 @@ fn a_time_whose_revision_is_not_known_is_refused() {
     let ctl = |line: &str| site.ctl(&plain.endpoint(), line);
     let mut server = plain.start().unwrap();
     ctl("put /a good").unwrap();
-    let moment = Instant::now();
-    sleep(Duration::from_secs(2));
+    let moment = quiet_moment();
     ctl("put /a bad").unwrap();
     server.terminate().unwrap();
-    let time = || format!("--to-time {}ms~ago", moment.elapsed().as_millis() - 1_000);
+    let time = || format!("--to-time {moment}");
 
     let mut server = plain.start().unwrap();
     let refused = ctl(&format!("rollback / --yes {}", time())).unwrap_err();

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_integration_tests::http1::Request;
 use quorate_integration_tests::inspect::copy_dir;
@@ -12,6 +12,7 @@ use quorate_integration_tests::{Binary, Client, Ctl, ServerSetup, ctl, runtime};
 use quorate_proto::etcdserverpb as pb;
 
 use super::{Pair, json, run, shadow_of, wait_archived};
+use crate::archive::quiet_moment;
 use crate::assertions::assert_has;
 
 pub(super) fn grant(setup: &ServerSetup, ttl_s: u32) -> String {
@@ -394,13 +395,10 @@ pub(super) fn archive_of_a_shadow_undoes_a_compacted_deletion_in_its_source(bina
     // The shadow gets both puts at once, so it cannot know the value at a time between them.
     pair.shadow_server.kill().unwrap();
     run(&pair.source, "put /late 1");
-    sleep(Duration::from_secs(1));
-    let between = Instant::now();
-    sleep(Duration::from_secs(2));
+    let time = quiet_moment();
     run(&pair.source, "put /late 2");
     pair.shadow_server = pair.shadow.start().unwrap();
     wait_archived(&pair.shadow, &url, pair.revision());
-    let time = format!("{}ms ago", between.elapsed().as_millis());
     let refused = Ctl::offline()
         .args(["backup", "restore", "--url", &url, "--to-time", &time])
         .arg(dir.path().join("late.db"))

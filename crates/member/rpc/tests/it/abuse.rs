@@ -216,6 +216,10 @@ fn connection_with_unread_responses_starts_no_new_calls() {
             let response = begin(&client, "/etcdserverpb.KV/Put", &put).await;
             responses.push(response);
         }
+        wait_until("one is served", || {
+            server.seen.unary.load(Ordering::SeqCst) > 0
+        })
+        .await;
         tokio::time::sleep(Duration::from_millis(300)).await;
         let handled = server.seen.unary.load(Ordering::SeqCst);
         assert!(

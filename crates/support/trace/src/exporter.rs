@@ -6,10 +6,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
+use prost::Message as _;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::collector::{Collector, frame};
+use crate::collector::Collector;
 use crate::options::Options;
 use crate::otlp;
 use crate::queue::{BATCH_SPANS_MAX, Finished, Queue};
@@ -140,7 +142,7 @@ impl BatchSender {
     /// attempt. Leaves the number of spans that the collector has not accepted in `unconfirmed`.
     async fn send(&mut self, batch: Vec<Finished>) {
         self.unconfirmed = batch.len() as u64;
-        let body = frame(&self.request(batch));
+        let body = Bytes::from(self.request(batch).encode_to_vec());
         for attempt in 1..=ATTEMPTS_MAX {
             let is_last = attempt == ATTEMPTS_MAX || *self.is_stopped.borrow();
             match self.collector.export(body.clone()).await {

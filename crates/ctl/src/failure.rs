@@ -1,5 +1,7 @@
 //! Errors and exit statuses of commands.
 
+use quorate_client::CallError;
+
 /// Exit statuses of etcdctl.
 ///
 /// Source: etcd v3.7.1 `pkg/cobrautl/error.go`.
@@ -58,5 +60,11 @@ impl Failure {
 
     pub(crate) fn invalid_input(message: impl Into<String>) -> Failure {
         Failure::new(exit_status::INVALID_INPUT, message)
+    }
+}
+
+impl From<CallError> for Failure {
+    fn from(error: CallError) -> Self {
+        Self::error(error.to_string())
     }
 }

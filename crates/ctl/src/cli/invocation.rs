@@ -237,7 +237,7 @@ impl Connected {
     pub(crate) async fn silence(&mut self) -> Outcome {
         self.settings.warn = |_| {};
         let client = Client::new(self.settings.clone()).await;
-        self.client = client.map_err(to_failure)?;
+        self.client = client?;
         Ok(())
     }
 
@@ -246,22 +246,28 @@ impl Connected {
         Instant::now().checked_add(self.flags.get(&COMMAND_TIMEOUT))
     }
 
-    /// Calls a unary method of the etcd API, such as `KV/Put`. An error becomes a failure with exit status 1.
-    pub(crate) async fn call<Q, A>(
+    /// Calls a unary method that may be repeated, such as `KV/Range`.
+    pub(crate) async fn read<A: Message + Default + 'static>(
         &self,
         method: &str,
-        request: Q,
+        request: impl Message + Clone + 'static,
         deadline: Deadline,
-        retry: RetryPolicy,
-    ) -> Outcome<A>
-    where
-        Q: Message + Clone + 'static,
-        A: Message + Default + 'static,
-    {
+    ) -> Result<A, CallError> {
         self.client
-            .call(method, &request, deadline, retry)
+            .call(method, &request, deadline, RetryPolicy::Repeatable)
             .await
-            .map_err(to_failure)
+    }
+
+    /// Calls a unary method that must not be executed twice.
+    pub(crate) async fn write<A: Message + Default + 'static>(
+        &self,
+        method: &str,
+        request: impl Message + Clone + 'static,
+        deadline: Deadline,
+    ) -> Result<A, CallError> {
+        self.client
+            .call(method, &request, deadline, RetryPolicy::NonRepeatable)
+            .await
     }
 
     /// Returns the argument with index `at` as text.
@@ -295,11 +301,6 @@ pub(crate) fn password_credentials(
 pub(crate) fn check_is_text(bytes: &[u8]) -> Outcome {
     let text = str::from_utf8(bytes).map(drop);
     text.map_err(|_| Failure::bad_args("names and passwords must be UTF-8"))
-}
-
-/// Converts the error of a call to a failure of the command.
-pub(crate) fn to_failure(error: CallError) -> Failure {
-    Failure::error(error.to_string())
 }
 
 /// Returns an endpoint without the user name and password of its URL. They have no effect, and must not appear in logs.

@@ -1,11 +1,12 @@
 //! Commands `alarm list` and `alarm disarm`.
 
-use quorate_client::{CallError, Deadline, RetryPolicy};
+use quorate_client::{CallError, Deadline};
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{AlarmRequest, AlarmResponse};
 
 use crate::cli::block_on;
 use crate::cli::command::{Command, Heading};
+
 use crate::cli::invocation::{Connected, Invocation};
 use crate::failure::{Failure, Outcome};
 use crate::terminal::print;
@@ -26,22 +27,14 @@ async fn list(invocation: Invocation) -> Outcome {
         return Err(Failure::bad_args("alarm list command accepts no arguments"));
     }
     let ctx = invocation.connect().await?;
-    let answer = fetch(&ctx, ctx.deadline())
-        .await
-        .map_err(crate::cli::invocation::to_failure)?;
+    let answer = fetch(&ctx, ctx.deadline()).await?;
     print(&ctx.printer.alarm(&answer)?);
     Ok(())
 }
 
 /// Returns all alarms of the cluster.
 pub(crate) async fn fetch(ctx: &Connected, deadline: Deadline) -> Result<AlarmResponse, CallError> {
-    ctx.client
-        .call(
-            "Maintenance/Alarm",
-            &AlarmRequest::default(),
-            deadline,
-            RetryPolicy::Repeatable,
-        )
+    ctx.read("Maintenance/Alarm", AlarmRequest::default(), deadline)
         .await
 }
 
@@ -54,9 +47,7 @@ async fn disarm(invocation: Invocation) -> Outcome {
     }
     let ctx = invocation.connect().await?;
     let deadline = ctx.deadline();
-    let raised = fetch(&ctx, deadline)
-        .await
-        .map_err(crate::cli::invocation::to_failure)?;
+    let raised = fetch(&ctx, deadline).await?;
     // The printed response combines several responses, and has no header.
     let mut cleared = AlarmResponse::default();
     for alarm in raised.alarms {
@@ -65,14 +56,7 @@ async fn disarm(invocation: Invocation) -> Outcome {
             member_id: alarm.member_id,
             alarm: alarm.alarm,
         };
-        let answer: AlarmResponse = ctx
-            .call(
-                "Maintenance/Alarm",
-                request,
-                deadline,
-                RetryPolicy::NonRepeatable,
-            )
-            .await?;
+        let answer: AlarmResponse = ctx.write("Maintenance/Alarm", request, deadline).await?;
         cleared.alarms.extend(answer.alarms);
     }
     print(&ctx.printer.alarm(&cleared)?);

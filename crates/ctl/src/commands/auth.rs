@@ -1,6 +1,6 @@
 //! Commands `auth enable`, `disable` and `status`.
 
-use quorate_client::{CallError, RetryPolicy};
+use quorate_client::CallError;
 use quorate_proto::etcdserverpb::{
     AuthDisableRequest, AuthDisableResponse, AuthEnableRequest, AuthEnableResponse,
     AuthRoleAddRequest, AuthRoleAddResponse, AuthStatusRequest, AuthUserGrantRoleRequest,
@@ -9,7 +9,7 @@ use quorate_proto::etcdserverpb::{
 
 use crate::cli::block_on;
 use crate::cli::command::{Command, Heading};
-use crate::cli::invocation::{Invocation, to_failure};
+use crate::cli::invocation::Invocation;
 use crate::failure::{Failure, Outcome};
 use crate::terminal::print;
 
@@ -51,13 +51,7 @@ async fn enable(invocation: Invocation) -> Outcome {
     let deadline = ctx.deadline();
     loop {
         let answer: Result<AuthEnableResponse, CallError> = ctx
-            .client
-            .call(
-                "Auth/AuthEnable",
-                &AuthEnableRequest {},
-                deadline,
-                RetryPolicy::NonRepeatable,
-            )
+            .write("Auth/AuthEnable", AuthEnableRequest {}, deadline)
             .await;
         match answer {
             Ok(_) => break,
@@ -65,23 +59,15 @@ async fn enable(invocation: Invocation) -> Outcome {
                 let role = AuthRoleAddRequest {
                     name: ROOT.to_owned(),
                 };
-                let _: AuthRoleAddResponse = ctx
-                    .call("Auth/RoleAdd", role, deadline, RetryPolicy::NonRepeatable)
-                    .await?;
+                let _: AuthRoleAddResponse = ctx.write("Auth/RoleAdd", role, deadline).await?;
                 let grant = AuthUserGrantRoleRequest {
                     user: ROOT.to_owned(),
                     role: ROOT.to_owned(),
                 };
-                let _: AuthUserGrantRoleResponse = ctx
-                    .call(
-                        "Auth/UserGrantRole",
-                        grant,
-                        deadline,
-                        RetryPolicy::NonRepeatable,
-                    )
-                    .await?;
+                let _: AuthUserGrantRoleResponse =
+                    ctx.write("Auth/UserGrantRole", grant, deadline).await?;
             }
-            Err(error) => return Err(to_failure(error)),
+            Err(error) => return Err(Failure::from(error)),
         }
     }
     print(b"Authentication Enabled\n");
@@ -92,12 +78,7 @@ async fn disable(invocation: Invocation) -> Outcome {
     check_no_arguments(&invocation, "disable")?;
     let ctx = invocation.connect().await?;
     let _: AuthDisableResponse = ctx
-        .call(
-            "Auth/AuthDisable",
-            AuthDisableRequest {},
-            ctx.deadline(),
-            RetryPolicy::NonRepeatable,
-        )
+        .write("Auth/AuthDisable", AuthDisableRequest {}, ctx.deadline())
         .await?;
     print(b"Authentication Disabled\n");
     Ok(())
@@ -107,12 +88,7 @@ async fn status(invocation: Invocation) -> Outcome {
     check_no_arguments(&invocation, "status")?;
     let ctx = invocation.connect().await?;
     let answer = ctx
-        .call(
-            "Auth/AuthStatus",
-            AuthStatusRequest {},
-            ctx.deadline(),
-            RetryPolicy::Repeatable,
-        )
+        .read("Auth/AuthStatus", AuthStatusRequest {}, ctx.deadline())
         .await?;
     print(&ctx.printer.auth_status(&answer)?);
     Ok(())

@@ -1,6 +1,5 @@
 //! The command `compaction`.
 
-use quorate_client::RetryPolicy;
 use quorate_go_std::strconv::parse_int;
 use quorate_proto::etcdserverpb::{CompactionRequest, CompactionResponse};
 
@@ -33,14 +32,7 @@ async fn compaction(invocation: Invocation) -> Outcome {
         physical: invocation.flags.get(&PHYSICAL),
     };
     let ctx = invocation.connect().await?;
-    let _: CompactionResponse = ctx
-        .call(
-            "KV/Compact",
-            request,
-            ctx.deadline(),
-            RetryPolicy::NonRepeatable,
-        )
-        .await?;
+    let _: CompactionResponse = ctx.write("KV/Compact", request, ctx.deadline()).await?;
     print(format!("compacted revision {}\n", request.revision).as_bytes());
     Ok(())
 }

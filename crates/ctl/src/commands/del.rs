@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use quorate_client::RetryPolicy;
 use quorate_proto::etcdserverpb::DeleteRangeRequest;
 
 use crate::cli::block_on;
@@ -28,14 +27,7 @@ pub(crate) const COMMAND: Command = Command::new(
 async fn del(invocation: Invocation) -> Outcome {
     let request = request(&invocation.flags, &invocation.args).await?;
     let ctx = invocation.connect().await?;
-    let answer = ctx
-        .call(
-            "KV/DeleteRange",
-            request,
-            ctx.deadline(),
-            RetryPolicy::NonRepeatable,
-        )
-        .await?;
+    let answer = ctx.write("KV/DeleteRange", request, ctx.deadline()).await?;
     print(&ctx.printer.delete(&answer)?);
     Ok(())
 }

@@ -1,6 +1,5 @@
 //! The commands of `downgrade`.
 
-use quorate_client::RetryPolicy;
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_proto::etcdserverpb::{DowngradeRequest, DowngradeResponse};
 
@@ -50,12 +49,7 @@ async fn downgrade(invocation: Invocation, action: DowngradeAction) -> Outcome {
         version: version.unwrap_or_default(),
     };
     let answer: DowngradeResponse = ctx
-        .call(
-            "Maintenance/Downgrade",
-            request,
-            ctx.deadline(),
-            RetryPolicy::NonRepeatable,
-        )
+        .write("Maintenance/Downgrade", request, ctx.deadline())
         .await?;
     print(&ctx.printer.downgrade(what, &answer)?);
     Ok(())

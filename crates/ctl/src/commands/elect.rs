@@ -9,7 +9,7 @@ use quorate_proto::mvccpb::event::EventType;
 use crate::cli::block_on;
 use crate::cli::command::{Command, Heading};
 use crate::cli::flags::Flag;
-use crate::cli::invocation::{Connected, Invocation, to_failure};
+use crate::cli::invocation::{Connected, Invocation};
 use crate::commands::lock::TTL_DEFAULT_S;
 use crate::failure::{Failure, Outcome};
 use crate::shared::concurrency::{Holder, watch_until};
@@ -75,7 +75,7 @@ async fn observe(ctx: &Connected, queue: &KeyQueue) -> Outcome {
     let mut shown = KeyValue::default();
     loop {
         let oldest = retry::call(&ctx.client, "KV/Range", &queue.oldest()).await;
-        let oldest: RangeResponse = oldest.map_err(to_failure)?;
+        let oldest: RangeResponse = oldest?;
         let (header, leader) = match oldest.kvs.into_iter().next() {
             // The oldest key in the queue is the leader. If the queue is empty, the first key that is added leads.
             Some(leader) => (oldest.header.unwrap_or_default(), leader),

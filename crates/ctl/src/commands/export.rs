@@ -11,7 +11,7 @@ use quorate_proto::etcdserverpb as pb;
 use crate::cli::block_on;
 use crate::cli::command::{Command, Heading};
 use crate::cli::flags::Flag;
-use crate::cli::invocation::{Connected, Invocation, to_failure};
+use crate::cli::invocation::{Connected, Invocation};
 use crate::failure::{Failure, Outcome};
 use crate::progress::Progress;
 use crate::shared::export_file::Line;
@@ -47,7 +47,7 @@ async fn export(invocation: Invocation) -> Outcome {
     let mut settings = ctx.settings.clone();
     settings.max_response_bytes = settings.max_response_bytes.min(PAGE_BYTES_MAX);
     settings.warn = |_| {};
-    let bounded = Client::new(settings).await.map_err(to_failure)?;
+    let bounded = Client::new(settings).await?;
     let prefix = &ctx.args[0];
     let mut request = pb::RangeRequest {
         limit: 16,
@@ -118,14 +118,10 @@ async fn read_page(
         {
             Ok(page) => return Ok(page),
             Err(CallError::Status(_)) => request.limit = (request.limit / 16).max(1),
-            Err(error) => return Err(to_failure(error)),
+            Err(error) => return Err(Failure::from(error)),
         }
     }
-    ctx.call(
-        "KV/Range",
-        request.clone(),
-        ctx.deadline(),
-        RetryPolicy::Repeatable,
-    )
-    .await
+    Ok(ctx
+        .read("KV/Range", request.clone(), ctx.deadline())
+        .await?)
 }

@@ -1,6 +1,6 @@
 //! The command `get`, which is also a line of a transaction.
 
-use quorate_client::{Deadline, RetryPolicy, with_deadline};
+use quorate_client::{Deadline, with_deadline};
 use quorate_console::{Limits, Value};
 use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse, RangeStreamResponse};
@@ -8,7 +8,7 @@ use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse, RangeStreamRespon
 use crate::cli::block_on;
 use crate::cli::command::{Command, Heading};
 use crate::cli::flags::{Flag, Flags};
-use crate::cli::invocation::{Connected, Invocation, to_failure};
+use crate::cli::invocation::{Connected, Invocation};
 use crate::failure::{Failure, Outcome};
 use crate::go::quote::quote;
 use crate::print::Format;
@@ -68,8 +68,7 @@ async fn get(invocation: Invocation) -> Outcome {
     let mut answer: RangeResponse = if ctx.flags.get(&STREAM) {
         stream(&ctx, request, deadline).await?
     } else {
-        ctx.call("KV/Range", request, deadline, RetryPolicy::Repeatable)
-            .await?
+        ctx.read("KV/Range", request, deadline).await?
     };
     if ctx.flags.get(&DECODE) {
         for kv in &mut answer.kvs {
@@ -110,12 +109,9 @@ async fn stream(
         .client
         .server_stream("KV/RangeStream", request, deadline)
         .await;
-    let mut parts: tonic::Streaming<RangeStreamResponse> = parts.map_err(to_failure)?;
+    let mut parts: tonic::Streaming<RangeStreamResponse> = parts?;
     let mut whole = RangeResponse::default();
-    while let Some(part) = with_deadline(deadline, parts.message())
-        .await
-        .map_err(to_failure)?
-    {
+    while let Some(part) = with_deadline(deadline, parts.message()).await? {
         let part = part.range_response.unwrap_or_default();
         whole.header = part.header.or(whole.header);
         whole.kvs.extend(part.kvs);

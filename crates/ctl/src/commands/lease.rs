@@ -1,6 +1,6 @@
 //! Commands `lease grant`, `revoke`, `timetolive`, `list` and `keep-alive`.
 
-use quorate_client::{CallError, RetryPolicy};
+use quorate_client::CallError;
 use quorate_go_std::strconv::parse_int;
 use quorate_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseLeasesRequest, LeaseRevokeRequest,
@@ -75,15 +75,8 @@ async fn grant(invocation: Invocation) -> Outcome {
     let ttl = parse_int(ttl, 10).map_err(|e| Failure::bad_args(format!("bad TTL ({e})")))?;
     let ctx = invocation.connect().await?;
     let request = LeaseGrantRequest { ttl, id: 0 };
-    let answer: Result<LeaseGrantResponse, CallError> = ctx
-        .client
-        .call(
-            "Lease/LeaseGrant",
-            &request,
-            ctx.deadline(),
-            RetryPolicy::NonRepeatable,
-        )
-        .await;
+    let answer: Result<LeaseGrantResponse, CallError> =
+        ctx.write("Lease/LeaseGrant", request, ctx.deadline()).await;
     let answer = answer.map_err(|e| Failure::error(format!("failed to grant lease ({e})")))?;
     print(&ctx.printer.lease_grant(&answer)?);
     Ok(())
@@ -94,13 +87,7 @@ async fn revoke(invocation: Invocation) -> Outcome {
     let ctx = invocation.connect().await?;
     let request = LeaseRevokeRequest { id };
     let answer: Result<LeaseRevokeResponse, CallError> = ctx
-        .client
-        .call(
-            "Lease/LeaseRevoke",
-            &request,
-            ctx.deadline(),
-            RetryPolicy::NonRepeatable,
-        )
+        .write("Lease/LeaseRevoke", request, ctx.deadline())
         .await;
     let answer = answer.map_err(|e| Failure::error(format!("failed to revoke lease ({e})")))?;
     let line = format!("lease {id:016x} revoked");
@@ -119,15 +106,7 @@ async fn time_to_live(invocation: Invocation) -> Outcome {
     let keys = invocation.flags.get(&KEYS);
     let ctx = invocation.connect().await?;
     let request = LeaseTimeToLiveRequest { id, keys };
-    let answer = ctx
-        .client
-        .call(
-            "Lease/LeaseTimeToLive",
-            &request,
-            None,
-            RetryPolicy::Repeatable,
-        )
-        .await;
+    let answer = ctx.read("Lease/LeaseTimeToLive", request, None).await;
     print(
         &ctx.printer
             .lease_time_to_live(&answer.map_err(bad_connection)?, keys)?,
@@ -138,13 +117,7 @@ async fn time_to_live(invocation: Invocation) -> Outcome {
 async fn list(invocation: Invocation) -> Outcome {
     let ctx = invocation.connect().await?;
     let answer = ctx
-        .client
-        .call(
-            "Lease/LeaseLeases",
-            &LeaseLeasesRequest {},
-            None,
-            RetryPolicy::Repeatable,
-        )
+        .read("Lease/LeaseLeases", LeaseLeasesRequest {}, None)
         .await;
     print(&ctx.printer.lease_list(&answer.map_err(bad_connection)?)?);
     Ok(())

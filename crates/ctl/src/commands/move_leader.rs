@@ -1,6 +1,6 @@
 //! The command `move-leader`.
 
-use quorate_client::{CallError, RetryPolicy};
+use quorate_client::RetryPolicy;
 use quorate_go_std::strconv::parse_uint;
 use quorate_proto::etcdserverpb::{
     MoveLeaderRequest, MoveLeaderResponse, StatusRequest, StatusResponse,
@@ -9,6 +9,7 @@ use quorate_proto::etcdserverpb::{
 use crate::cli::block_on;
 use crate::cli::command::{Command, Heading};
 use crate::cli::invocation::Invocation;
+
 use crate::failure::{Failure, Outcome};
 use crate::shared::endpoints::connect;
 use crate::terminal::print;
@@ -30,29 +31,27 @@ async fn move_leader(invocation: Invocation) -> Outcome {
     let deadline = ctx.deadline();
     for endpoint in &ctx.settings.endpoints {
         let client = connect(&ctx, endpoint).await?;
-        let answer: Result<StatusResponse, CallError> = client
+        let answer: StatusResponse = client
             .call(
                 "Maintenance/Status",
                 &StatusRequest::default(),
                 deadline,
                 RetryPolicy::Repeatable,
             )
-            .await;
-        let answer = answer.map_err(crate::cli::invocation::to_failure)?;
+            .await?;
         let member_id = answer.header.map_or(0, |header| header.member_id);
         if member_id != answer.leader {
             continue;
         }
         let request = MoveLeaderRequest { target_id: target };
-        let moved: Result<MoveLeaderResponse, CallError> = client
+        let moved: MoveLeaderResponse = client
             .call(
                 "Maintenance/MoveLeader",
                 &request,
                 deadline,
                 RetryPolicy::NonRepeatable,
             )
-            .await;
-        let moved = moved.map_err(crate::cli::invocation::to_failure)?;
+            .await?;
         print(&ctx.printer.move_leader(member_id, target, &moved)?);
         return Ok(());
     }

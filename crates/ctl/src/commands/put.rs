@@ -1,6 +1,5 @@
 //! The command `put`, which is also a line of a transaction.
 
-use quorate_client::RetryPolicy;
 use quorate_go_std::strconv::parse_int;
 use quorate_proto::etcdserverpb::PutRequest;
 
@@ -41,14 +40,7 @@ pub(crate) const COMMAND: Command = Command::new(
 async fn put(invocation: Invocation) -> Outcome {
     let request = request(&invocation.flags, &invocation.args)?;
     let ctx = invocation.connect().await?;
-    let answer = ctx
-        .call(
-            "KV/Put",
-            request,
-            ctx.deadline(),
-            RetryPolicy::NonRepeatable,
-        )
-        .await?;
+    let answer = ctx.write("KV/Put", request, ctx.deadline()).await?;
     print(&ctx.printer.put(&answer)?);
     Ok(())
 }

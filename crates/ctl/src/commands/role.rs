@@ -1,6 +1,5 @@
 //! Commands `role add`, `delete`, `get`, `list`, `grant-permission` and `revoke-permission`.
 
-use quorate_client::RetryPolicy;
 use quorate_proto::authpb::Permission;
 use quorate_proto::authpb::permission::Type;
 use quorate_proto::etcdserverpb::{
@@ -71,9 +70,7 @@ async fn add(invocation: Invocation) -> Outcome {
     check_one_name(&invocation, "add")?;
     let ctx = invocation.connect().await?;
     let request = AuthRoleAddRequest { name: ctx.text(0) };
-    let answer: AuthRoleAddResponse = ctx
-        .call("Auth/RoleAdd", request, None, RetryPolicy::NonRepeatable)
-        .await?;
+    let answer: AuthRoleAddResponse = ctx.write("Auth/RoleAdd", request, None).await?;
     let line = format!("Role {} created", ctx.text(0));
     print(
         &ctx.printer
@@ -86,9 +83,7 @@ async fn delete(invocation: Invocation) -> Outcome {
     check_one_name(&invocation, "delete")?;
     let ctx = invocation.connect().await?;
     let request = AuthRoleDeleteRequest { role: ctx.text(0) };
-    let answer: AuthRoleDeleteResponse = ctx
-        .call("Auth/RoleDelete", request, None, RetryPolicy::NonRepeatable)
-        .await?;
+    let answer: AuthRoleDeleteResponse = ctx.write("Auth/RoleDelete", request, None).await?;
     let line = format!("Role {} deleted", ctx.text(0));
     print(
         &ctx.printer
@@ -101,9 +96,7 @@ async fn get(invocation: Invocation) -> Outcome {
     check_one_name(&invocation, "get")?;
     let ctx = invocation.connect().await?;
     let request = AuthRoleGetRequest { role: ctx.text(0) };
-    let answer: AuthRoleGetResponse = ctx
-        .call("Auth/RoleGet", request, None, RetryPolicy::Repeatable)
-        .await?;
+    let answer: AuthRoleGetResponse = ctx.read("Auth/RoleGet", request, None).await?;
     print(&ctx.printer.role_get(&ctx.args[0], &answer)?);
     Ok(())
 }
@@ -114,12 +107,7 @@ async fn list(invocation: Invocation) -> Outcome {
     }
     let ctx = invocation.connect().await?;
     let answer = ctx
-        .call(
-            "Auth/RoleList",
-            AuthRoleListRequest {},
-            None,
-            RetryPolicy::Repeatable,
-        )
+        .read("Auth/RoleList", AuthRoleListRequest {}, None)
         .await?;
     print(&ctx.printer.role_list(&answer)?);
     Ok(())
@@ -155,14 +143,8 @@ async fn grant_permission(invocation: Invocation) -> Outcome {
         name: ctx.text(0),
         perm: Some(permission),
     };
-    let answer: AuthRoleGrantPermissionResponse = ctx
-        .call(
-            "Auth/RoleGrantPermission",
-            request,
-            None,
-            RetryPolicy::NonRepeatable,
-        )
-        .await?;
+    let answer: AuthRoleGrantPermissionResponse =
+        ctx.write("Auth/RoleGrantPermission", request, None).await?;
     let line = format!("Role {} updated", ctx.text(0));
     print(
         &ctx.printer
@@ -193,12 +175,7 @@ async fn revoke_permission(invocation: Invocation) -> Outcome {
         range_end: range_end.into(),
     };
     let answer: AuthRoleRevokePermissionResponse = ctx
-        .call(
-            "Auth/RoleRevokePermission",
-            request,
-            None,
-            RetryPolicy::NonRepeatable,
-        )
+        .write("Auth/RoleRevokePermission", request, None)
         .await?;
     print(&ctx.printer.line(&answer, answer.header.as_ref(), &line)?);
     Ok(())

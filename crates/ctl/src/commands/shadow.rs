@@ -20,7 +20,7 @@ use crate::cli::block_on;
 use crate::cli::command::{Command, Heading};
 use crate::cli::flags::Flag;
 use crate::cli::global_flags::COMMAND_TIMEOUT;
-use crate::cli::invocation::{Connected, Invocation, to_failure};
+use crate::cli::invocation::{Connected, Invocation};
 use crate::commands::backup::moment;
 use crate::failure::{Failure, Outcome};
 use crate::go::duration;
@@ -127,7 +127,7 @@ fn failure(error: CallError) -> Failure {
             Failure::error(NO_SHADOW)
         }
         CallError::Status(status) => Failure::error(escape_line(status.message())),
-        error => to_failure(error),
+        error => Failure::from(error),
     }
 }
 

@@ -68,7 +68,7 @@ async fn txn(invocation: Invocation) -> Outcome {
     };
     // A transaction with only failure requests often has one empty line too many, so the user is warned if nothing ran.
     let has_only_failure = request.success.is_empty() && !request.failure.is_empty();
-    let answer: TxnResponse = ctx.call("KV/Txn", request, None, retry).await?;
+    let answer: TxnResponse = ctx.client.call("KV/Txn", &request, None, retry).await?;
     if answer.succeeded && has_only_failure {
         print_error(
             "Warning: no request ran: requests after two empty lines run only if a comparison fails",

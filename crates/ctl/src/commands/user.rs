@@ -1,6 +1,5 @@
 //! Commands `user add`, `delete`, `get`, `list`, `passwd`, `grant-role` and `revoke-role`.
 
-use quorate_client::RetryPolicy;
 use quorate_proto::authpb::UserAddOptions;
 use quorate_proto::etcdserverpb::{
     AuthRoleGetRequest, AuthRoleGetResponse, AuthUserAddRequest, AuthUserAddResponse,
@@ -115,9 +114,7 @@ async fn add(invocation: Invocation) -> Outcome {
         options: Some(UserAddOptions { no_password }),
         hashed_password: String::new(),
     };
-    let answer: AuthUserAddResponse = ctx
-        .call("Auth/UserAdd", request, None, RetryPolicy::NonRepeatable)
-        .await?;
+    let answer: AuthUserAddResponse = ctx.write("Auth/UserAdd", request, None).await?;
     let line = format!("User {name} created");
     print(
         &ctx.printer
@@ -160,9 +157,7 @@ async fn delete(invocation: Invocation) -> Outcome {
     )?;
     let ctx = invocation.connect().await?;
     let request = AuthUserDeleteRequest { name: ctx.text(0) };
-    let answer: AuthUserDeleteResponse = ctx
-        .call("Auth/UserDelete", request, None, RetryPolicy::NonRepeatable)
-        .await?;
+    let answer: AuthUserDeleteResponse = ctx.write("Auth/UserDelete", request, None).await?;
     let line = format!("User {} deleted", ctx.text(0));
     print(
         &ctx.printer
@@ -180,9 +175,7 @@ async fn get(invocation: Invocation) -> Outcome {
     )?;
     let ctx = invocation.connect().await?;
     let request = AuthUserGetRequest { name: ctx.text(0) };
-    let answer: AuthUserGetResponse = ctx
-        .call("Auth/UserGet", request, None, RetryPolicy::Repeatable)
-        .await?;
+    let answer: AuthUserGetResponse = ctx.read("Auth/UserGet", request, None).await?;
     if !ctx.flags.get(&DETAIL) {
         print(&ctx.printer.user_get(&ctx.args[0], &answer)?);
         return Ok(());
@@ -191,9 +184,7 @@ async fn get(invocation: Invocation) -> Outcome {
     for role in answer.roles {
         print(b"\n");
         let request = AuthRoleGetRequest { role: role.clone() };
-        let answer: AuthRoleGetResponse = ctx
-            .call("Auth/RoleGet", request, None, RetryPolicy::Repeatable)
-            .await?;
+        let answer: AuthRoleGetResponse = ctx.read("Auth/RoleGet", request, None).await?;
         print(&ctx.printer.role_get(role.as_bytes(), &answer)?);
     }
     Ok(())
@@ -203,12 +194,7 @@ async fn list(invocation: Invocation) -> Outcome {
     check_arg_count(&invocation, 0, "user list command requires no arguments")?;
     let ctx = invocation.connect().await?;
     let answer = ctx
-        .call(
-            "Auth/UserList",
-            AuthUserListRequest {},
-            None,
-            RetryPolicy::Repeatable,
-        )
+        .read("Auth/UserList", AuthUserListRequest {}, None)
         .await?;
     print(&ctx.printer.user_list(&answer)?);
     Ok(())
@@ -228,14 +214,8 @@ async fn passwd(invocation: Invocation) -> Outcome {
         password,
         hashed_password: String::new(),
     };
-    let answer: AuthUserChangePasswordResponse = ctx
-        .call(
-            "Auth/UserChangePassword",
-            request,
-            None,
-            RetryPolicy::NonRepeatable,
-        )
-        .await?;
+    let answer: AuthUserChangePasswordResponse =
+        ctx.write("Auth/UserChangePassword", request, None).await?;
     print(
         &ctx.printer
             .line(&answer, answer.header.as_ref(), b"Password updated")?,
@@ -254,14 +234,7 @@ async fn grant_role(invocation: Invocation) -> Outcome {
     let role = ctx.text(1);
     let line = format!("Role {role} is granted to user {user}");
     let request = AuthUserGrantRoleRequest { user, role };
-    let answer: AuthUserGrantRoleResponse = ctx
-        .call(
-            "Auth/UserGrantRole",
-            request,
-            None,
-            RetryPolicy::NonRepeatable,
-        )
-        .await?;
+    let answer: AuthUserGrantRoleResponse = ctx.write("Auth/UserGrantRole", request, None).await?;
     print(
         &ctx.printer
             .line(&answer, answer.header.as_ref(), line.as_bytes())?,
@@ -280,14 +253,8 @@ async fn revoke_role(invocation: Invocation) -> Outcome {
     let role = ctx.text(1);
     let line = format!("Role {role} is revoked from user {name}");
     let request = AuthUserRevokeRoleRequest { name, role };
-    let answer: AuthUserRevokeRoleResponse = ctx
-        .call(
-            "Auth/UserRevokeRole",
-            request,
-            None,
-            RetryPolicy::NonRepeatable,
-        )
-        .await?;
+    let answer: AuthUserRevokeRoleResponse =
+        ctx.write("Auth/UserRevokeRole", request, None).await?;
     print(
         &ctx.printer
             .line(&answer, answer.header.as_ref(), line.as_bytes())?,

@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tonic::Status;
 
-use crate::cli::invocation::{Connected, to_failure};
+use crate::cli::invocation::Connected;
 use crate::failure::{Failure, Outcome};
 use crate::log;
 use crate::shared::interrupt::Interrupt;
@@ -117,7 +117,7 @@ impl<'a> Holder<'a> {
         // The grant is safe to retry: if a response is lost, that lease never gets a key, and expires.
         let request = LeaseGrantRequest { ttl, id: 0 };
         let granted = retry::call(&ctx.client, "Lease/LeaseGrant", &request).await;
-        let LeaseGrantResponse { id, .. } = granted.map_err(to_failure)?;
+        let LeaseGrantResponse { id, .. } = granted?;
         let lease = Rc::new(Lease::new(&ctx.client, id));
         let expiry_failure = |end| Loss::Lease(end).into_failure(expired_message);
         let first_renewal = lease.begin().await.map_err(expiry_failure)?;
@@ -185,7 +185,7 @@ impl<'a> Holder<'a> {
         // Ends only with a failure. The lease is renewed while the key is read and printed.
         let print_key = async {
             let response = retry::call(&ctx.client, "KV/Range", &request).await;
-            let response: RangeResponse = response.map_err(to_failure)?;
+            let response: RangeResponse = response?;
             if response.kvs.is_empty() {
                 return Err(Failure::error("lock lost on init"));
             }
@@ -230,10 +230,7 @@ impl<'a> Holder<'a> {
             }
         };
         let released = async { Ok(retry::hedge(client, RELEASE_HEDGE_DELAY, attempt).await) };
-        let was_held = with_deadline(deadline, released)
-            .await
-            .flatten()
-            .map_err(to_failure)?;
+        let was_held = with_deadline(deadline, released).await.flatten()?;
         Ok(if was_held { Ok(()) } else { Err(Loss::Deleted) })
     }
 }
@@ -314,7 +311,7 @@ impl Key<'_> {
 async fn txn(ctx: &Connected, request: TxnRequest) -> Outcome<TxnResponse> {
     retry::call(&ctx.client, "KV/Txn", &request)
         .await
-        .map_err(to_failure)
+        .map_err(Failure::from)
 }
 
 /// Waits for a deletion of `key` after `revision`. Returns false if the watch ends first.
@@ -376,9 +373,7 @@ pub(crate) async fn watch_until<T>(
     match watched.await {
         Ok(outcome) => outcome,
         Err(error) => {
-            retry::recover(&ctx.client, error)
-                .await
-                .map_err(to_failure)?;
+            retry::recover(&ctx.client, error).await?;
             Ok(None)
         }
     }

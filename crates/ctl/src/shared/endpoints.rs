@@ -1,6 +1,6 @@
 //! Calls to single servers.
 
-use quorate_client::{CallError, Client, RetryPolicy, Settings};
+use quorate_client::{CallError, Client, Settings};
 use quorate_proto::etcdserverpb::{MemberListRequest, MemberListResponse};
 
 use crate::cli::invocation::Connected;
@@ -14,13 +14,7 @@ pub(crate) async fn endpoints(ctx: &Connected) -> Outcome<Vec<String>> {
     }
     let request = MemberListRequest { linearizable: true };
     let answer: Result<MemberListResponse, CallError> = ctx
-        .client
-        .call(
-            "Cluster/MemberList",
-            &request,
-            ctx.deadline(),
-            RetryPolicy::Repeatable,
-        )
+        .read("Cluster/MemberList", request, ctx.deadline())
         .await;
     let answer = answer.map_err(|e| {
         Failure::error(format!(

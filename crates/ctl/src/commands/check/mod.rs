@@ -18,7 +18,7 @@ use self::load::{Limit, Load, Report};
 use crate::cli::block_on;
 use crate::cli::command::{Command, Heading};
 use crate::cli::flags::Flag;
-use crate::cli::invocation::{Connected, Invocation, to_failure};
+use crate::cli::invocation::{Connected, Invocation};
 use crate::failure::{Failure, Outcome, exit_status};
 use crate::metrics::fetch_metrics;
 use crate::range::prefix_range;
@@ -240,9 +240,7 @@ async fn check_prefix_is_unused(ctx: &Connected, mark: &str) -> Outcome {
         keys_only: true,
         ..RangeRequest::default()
     };
-    let found: RangeResponse = ctx
-        .call("KV/Range", request, deadline(), RetryPolicy::Repeatable)
-        .await?;
+    let found: RangeResponse = ctx.read("KV/Range", request, deadline()).await?;
     if found.kvs.is_empty() {
         return Ok(());
     }
@@ -285,14 +283,7 @@ async fn delete_keys(ctx: &Connected) -> Outcome<i64> {
         range_end,
         prev_kv: false,
     };
-    let deleted: DeleteRangeResponse = ctx
-        .call(
-            "KV/DeleteRange",
-            request,
-            deadline(),
-            RetryPolicy::Repeatable,
-        )
-        .await?;
+    let deleted: DeleteRangeResponse = ctx.read("KV/DeleteRange", request, deadline()).await?;
     Ok(deleted.header.map_or(0, |header| header.revision))
 }
 
@@ -304,13 +295,8 @@ async fn compact(ctx: &Connected, revision: i64) -> Outcome {
             revision,
             physical: true,
         };
-        ctx.call::<_, CompactionResponse>(
-            "KV/Compact",
-            request,
-            deadline(),
-            RetryPolicy::NonRepeatable,
-        )
-        .await?;
+        ctx.write::<CompactionResponse>("KV/Compact", request, deadline())
+            .await?;
         line(&format!("Compacted with revision {revision}"));
     }
     Ok(())
@@ -323,16 +309,14 @@ async fn defragment(ctx: &Connected) -> Outcome {
     }
     for endpoint in &ctx.settings.endpoints {
         line(&format!("Defragmenting {endpoint:?}"));
-        let client = client_for_endpoint(&ctx.settings, endpoint)
-            .await
-            .map_err(to_failure)?;
+        let client = client_for_endpoint(&ctx.settings, endpoint).await?;
         let call = client.call::<_, DefragmentResponse>(
             "Maintenance/Defragment",
             &DefragmentRequest {},
             deadline(),
             RetryPolicy::NonRepeatable,
         );
-        call.await.map_err(to_failure)?;
+        call.await?;
         line(&format!("Defragmented {endpoint:?}"));
     }
     Ok(())

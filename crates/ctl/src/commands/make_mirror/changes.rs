@@ -15,7 +15,7 @@ use quorate_proto::mvccpb::event::EventType;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tonic::{Status, Streaming};
 
-use crate::cli::invocation::{Connected, to_failure};
+use crate::cli::invocation::Connected;
 use crate::failure::{Failure, Outcome};
 use crate::range::prefix_range;
 use crate::shared::retry;
@@ -127,7 +127,7 @@ impl<'a> Changes<'a> {
                 }
                 Err(error) => {
                     let client = &self.source.client;
-                    retry::recover(client, error).await.map_err(to_failure)?;
+                    retry::recover(client, error).await?;
                     // A new login comes before each new watch, because old versions of etcd report a stale token as a
                     // missing permission. A login error is ignored, since the next watch reports the cause.
                     let _ = client.log_in(self.source.deadline()).await;
@@ -216,16 +216,12 @@ impl<'a> Changes<'a> {
             ..self.range_at(revision)
         };
         let client = &self.source.client;
-        let newer: RangeResponse = retry::call(client, "KV/Range", &request)
-            .await
-            .map_err(to_failure)?;
+        let newer: RangeResponse = retry::call(client, "KV/Range", &request).await?;
         let request = RangeRequest {
             count_only: true,
             ..self.range_at(revision)
         };
-        let all: RangeResponse = retry::call(client, "KV/Range", &request)
-            .await
-            .map_err(to_failure)?;
+        let all: RangeResponse = retry::call(client, "KV/Range", &request).await?;
         Ok(newer.kvs.is_empty() && Some(all.count) == self.key_count)
     }
 

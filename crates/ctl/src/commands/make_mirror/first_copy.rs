@@ -10,7 +10,7 @@ use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use quorate_proto::mvccpb::event::EventType;
 use quorate_proto::mvccpb::{Event, KeyValue};
 
-use crate::cli::invocation::{Connected, to_failure};
+use crate::cli::invocation::Connected;
 use crate::failure::Outcome;
 use crate::range::prefix_range;
 use crate::shared::retry;
@@ -68,7 +68,7 @@ impl<'a> FirstCopy<'a> {
             ..RangeRequest::default()
         };
         let page = retry::call(&self.source.client, "KV/Range", &request).await;
-        let page: RangeResponse = page.map_err(to_failure)?;
+        let page: RangeResponse = page?;
         let revision = page.header.map_or(0, |header| header.revision);
         self.pages.add(key, revision, page.kvs, page.more);
         Ok((revision, page.count))

@@ -26,9 +26,7 @@ use self::first_copy::FirstCopy;
 use crate::cli::block_on;
 use crate::cli::command::{Command, Heading};
 use crate::cli::flags::Flag;
-use crate::cli::invocation::{
-    Connected, Invocation, password_credentials, strip_credentials, to_failure,
-};
+use crate::cli::invocation::{Connected, Invocation, password_credentials, strip_credentials};
 use crate::failure::{Failure, Outcome, exit_status};
 use crate::shared::retry;
 use crate::terminal::try_print;
@@ -216,7 +214,7 @@ impl Mirror {
                 Some(kv) => {
                     newest_copied.set(copy.newest_revision());
                     let put = retry::call(&self.destination, "KV/Put", &self.put(&kv)).await;
-                    let _: PutResponse = put.map_err(to_failure)?;
+                    let _: PutResponse = put?;
                     self.copied.update(|count| count + 1);
                 }
                 None => is_copying = false,
@@ -235,7 +233,7 @@ impl Mirror {
                 ..TxnRequest::default()
             };
             let response = retry::call(&self.destination, "KV/Txn", &txn).await;
-            let _: TxnResponse = response.map_err(to_failure)?;
+            let _: TxnResponse = response?;
             self.copied.update(|count| count + events.len());
         }
         Ok(())

@@ -4,7 +4,6 @@ mod prune;
 mod replace;
 
 use prost::Message;
-use quorate_client::RetryPolicy;
 use quorate_go_std::strconv::parse_uint;
 use quorate_proto::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
@@ -76,13 +75,9 @@ pub(crate) async fn member_list(
     linearizable: bool,
 ) -> Outcome<MemberListResponse> {
     let request = MemberListRequest { linearizable };
-    ctx.call(
-        "Cluster/MemberList",
-        request,
-        ctx.deadline(),
-        RetryPolicy::Repeatable,
-    )
-    .await
+    Ok(ctx
+        .read("Cluster/MemberList", request, ctx.deadline())
+        .await?)
 }
 
 async fn list(invocation: Invocation) -> Outcome {
@@ -135,12 +130,7 @@ async fn add(invocation: Invocation) -> Outcome {
     };
     let ctx = invocation.connect().await?;
     let answer: MemberAddResponse = ctx
-        .call(
-            "Cluster/MemberAdd",
-            request,
-            ctx.deadline(),
-            RetryPolicy::NonRepeatable,
-        )
+        .write("Cluster/MemberAdd", request, ctx.deadline())
         .await?;
     let member = answer.member.clone().unwrap_or_default();
     let role = if member.is_learner {
@@ -226,12 +216,7 @@ async fn remove(invocation: Invocation) -> Outcome {
 pub(crate) async fn remove_id(ctx: &Connected, id: u64) -> Outcome {
     let request = MemberRemoveRequest { id };
     let answer: MemberRemoveResponse = ctx
-        .call(
-            "Cluster/MemberRemove",
-            request,
-            ctx.deadline(),
-            RetryPolicy::NonRepeatable,
-        )
+        .write("Cluster/MemberRemove", request, ctx.deadline())
         .await?;
     let header = answer.header.as_ref();
     let line = format!(
@@ -247,12 +232,7 @@ async fn update(invocation: Invocation) -> Outcome {
     let ctx = invocation.connect().await?;
     let request = MemberUpdateRequest { id, peer_ur_ls };
     let answer: MemberUpdateResponse = ctx
-        .call(
-            "Cluster/MemberUpdate",
-            request,
-            ctx.deadline(),
-            RetryPolicy::NonRepeatable,
-        )
+        .write("Cluster/MemberUpdate", request, ctx.deadline())
         .await?;
     let header = answer.header.as_ref();
     let line = format!(
@@ -267,12 +247,7 @@ async fn promote(invocation: Invocation) -> Outcome {
     let ctx = invocation.connect().await?;
     let request = MemberPromoteRequest { id };
     let answer: MemberPromoteResponse = ctx
-        .call(
-            "Cluster/MemberPromote",
-            request,
-            ctx.deadline(),
-            RetryPolicy::NonRepeatable,
-        )
+        .write("Cluster/MemberPromote", request, ctx.deadline())
         .await?;
     let header = answer.header.as_ref();
     let line = format!(

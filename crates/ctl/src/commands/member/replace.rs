@@ -14,7 +14,7 @@ use crate::cli::block_on;
 use crate::cli::command::Command;
 use crate::cli::flags::Flag;
 use crate::cli::global_flags::COMMAND_TIMEOUT;
-use crate::cli::invocation::{Connected, Invocation, to_failure};
+use crate::cli::invocation::{Connected, Invocation};
 use crate::commands::backup::confirm;
 use crate::failure::{Failure, Outcome};
 use crate::metrics::fetch_metrics;
@@ -58,9 +58,7 @@ async fn replace(invocation: Invocation) -> Outcome {
     // The client is created again without warnings, because refusals are expected here and this command reports them
     // itself.
     ctx.settings.warn = |_| {};
-    ctx.client = quorate_client::Client::new(ctx.settings.clone())
-        .await
-        .map_err(to_failure)?;
+    ctx.client = quorate_client::Client::new(ctx.settings.clone()).await?;
     let members = list(&ctx).await?;
     let has_url = |member: &&pb::Member| member.peer_ur_ls.iter().any(|url| urls.contains(url));
     let old = members.iter().find(|member| member.id == id);
@@ -229,7 +227,7 @@ async fn remove(ctx: &Connected, id: u64, successor: u64) -> Outcome {
         };
         let moved: Result<pb::MoveLeaderResponse, _> =
             call_member(ctx, old, "Maintenance/MoveLeader", request).await;
-        moved.map_err(to_failure)?;
+        moved?;
     }
     let _: pb::MemberRemoveResponse =
         change(ctx, "Cluster/MemberRemove", pb::MemberRemoveRequest { id }).await?;
@@ -257,7 +255,7 @@ where
             Err(error) if is_transient(&error) && Instant::now() < deadline => {
                 sleep(POLL_INTERVAL).await;
             }
-            result => return result.map_err(to_failure),
+            result => return result.map_err(Failure::from),
         }
     }
 }

@@ -8,7 +8,7 @@
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
 
-use quorate_client::{CallError, Deadline, RetryPolicy, with_deadline};
+use quorate_client::{CallError, Deadline, with_deadline};
 use quorate_core::humanized;
 use quorate_proto::etcdserverpb::{
     MemberListRequest, MemberListResponse, SnapshotRequest, SnapshotResponse,
@@ -131,12 +131,7 @@ async fn choose_endpoint(ctx: &Connected, deadline: Deadline) -> Result<&str, St
         for _ in 0..endpoint_count {
             connect(ctx, deadline).await?;
             let request = MemberListRequest { linearizable: true };
-            let read = ctx.client.call(
-                "Cluster/MemberList",
-                &request,
-                ctx.deadline(),
-                RetryPolicy::NonRepeatable,
-            );
+            let read = ctx.write("Cluster/MemberList", request, ctx.deadline());
             if let Ok(MemberListResponse { .. }) = read.await {
                 return connect(ctx, deadline).await;
             }

@@ -22,7 +22,7 @@ use crate::cli::block_on;
 use crate::cli::command::{Command, Heading};
 use crate::cli::flags::Flag;
 use crate::cli::global_flags::COMMAND_TIMEOUT;
-use crate::cli::invocation::{Connected, Invocation, to_failure};
+use crate::cli::invocation::{Connected, Invocation};
 use crate::failure::{Failure, Outcome};
 use crate::metrics::fetch_metrics;
 use crate::print::Format;
@@ -175,9 +175,7 @@ async fn show_traffic(
 /// Prints a frame of the members, followed by `help`, after each `interval`. Ends when `--iterations` is reached or the
 /// output is closed.
 async fn show(ctx: &Connected, interval: Duration, help: &str) -> Outcome {
-    let mut members = member_list(&ctx.client, ctx.flags.get(&COMMAND_TIMEOUT))
-        .await
-        .map_err(to_failure)?;
+    let mut members = member_list(&ctx.client, ctx.flags.get(&COMMAND_TIMEOUT)).await?;
     let mut settings = ctx.settings.clone();
     // Errors are a part of the frame, and log lines would destroy it.
     settings.warn = |_| {};

@@ -12,7 +12,7 @@ use quorate_proto::etcdserverpb::{
 use quorate_undo::{FileError, Sent, Store};
 
 use super::pages;
-use crate::cli::invocation::{Connected, to_failure};
+use crate::cli::invocation::Connected;
 use crate::failure::{Failure, Outcome};
 use crate::shared::refusal::Refusal;
 use crate::spool;
@@ -32,7 +32,7 @@ impl Store for Cluster<'_> {
         match pages::range(self.0, request).await {
             Ok(response) => Ok(Some(response)),
             Err(error) if Refusal::of(&error) == Some(Refusal::PermissionDenied) => Ok(None),
-            Err(error) => Err(to_failure(error)),
+            Err(error) => Err(Failure::from(error)),
         }
     }
 
@@ -56,19 +56,14 @@ impl Store for Cluster<'_> {
             Some(refusal) => Ok(Sent::Refused(
                 refusal.explain(request.encoded_len(), first_lease(request)),
             )),
-            None => Err(to_failure(error)),
+            None => Err(Failure::from(error)),
         }
     }
 
     async fn has_lease(&self, id: i64) -> Outcome<bool> {
         let ctx = self.0;
         let request = LeaseTimeToLiveRequest { id, keys: false };
-        let call = ctx.call(
-            "Lease/LeaseTimeToLive",
-            request,
-            ctx.deadline(),
-            RetryPolicy::Repeatable,
-        );
+        let call = ctx.read("Lease/LeaseTimeToLive", request, ctx.deadline());
         let lease: LeaseTimeToLiveResponse = call.await?;
         Ok(lease.ttl >= 0)
     }

@@ -11,7 +11,7 @@ use quorate_proto::etcdserverpb::{RangeResponse, ResponseHeader};
 use super::pages;
 use super::pages::{COMPACTED, Origin, Pages};
 use super::report::TextOutput;
-use crate::cli::invocation::{Connected, to_failure};
+use crate::cli::invocation::Connected;
 use crate::commands::backup::moment;
 use crate::commands::backup::opened::{Location, Opened, describe_resolved_time, temp_dir};
 use crate::failure::{Failure, Outcome};
@@ -167,7 +167,7 @@ async fn has_revision(ctx: &Connected, selection: &Selection, revision: i64) -> 
     match pages::range(ctx, &pages::request(selection, revision, 1)).await {
         Ok(_) => Ok(true),
         Err(error) if error.is(COMPACTED) => Ok(false),
-        Err(error) => Err(to_failure(error)),
+        Err(error) => Err(Failure::from(error)),
     }
 }
 

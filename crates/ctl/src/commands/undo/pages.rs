@@ -13,7 +13,7 @@ use quorate_proto::mvccpb::KeyValue;
 use super::old_state;
 use super::old_state::other_history;
 use super::report::TextOutput;
-use crate::cli::invocation::{Connected, to_failure};
+use crate::cli::invocation::Connected;
 use crate::commands::backup::opened::Location;
 use crate::failure::{Failure, Outcome};
 use crate::range::OPEN_END;
@@ -171,7 +171,7 @@ impl<'a> Pages<'a> {
                 Err(error) if error.is(COMPACTED) && self.request.revision > 0 => {
                     self.leave_compacted().await?;
                 }
-                Err(error) => return Err(to_failure(error)),
+                Err(error) => return Err(Failure::from(error)),
             }
         }
     }

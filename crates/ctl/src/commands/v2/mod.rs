@@ -22,7 +22,7 @@ use quorate_v2::{Dump, Import, Layout};
 use crate::cli::block_on;
 use crate::cli::command::{Command, Heading};
 use crate::cli::flags::Flag;
-use crate::cli::invocation::{Connected, Invocation, to_failure as to_call_failure};
+use crate::cli::invocation::{Connected, Invocation};
 use crate::failure::{Failure, Outcome};
 use crate::input::read_text;
 use crate::terminal::print;
@@ -158,23 +158,16 @@ fn root_token(dump: &Dump) -> Outcome<Option<String>> {
 /// Returns true if the cluster says that v3 authentication is off. Before 3.7, only root may ask while it is on.
 async fn is_v3_auth_disabled(ctx: &Connected) -> bool {
     let request = AuthStatusRequest {};
-    let call = ctx.call(
-        "Auth/AuthStatus",
-        request,
-        ctx.deadline(),
-        RetryPolicy::Repeatable,
-    );
+    let call = ctx.read("Auth/AuthStatus", request, ctx.deadline());
     matches!(call.await, Ok(AuthStatusResponse { enabled: false, .. }))
 }
 
 /// Fails unless v2 authentication keeps v3 clients of the member from the keys with `--prefix`.
 async fn check_protection(ctx: &Connected) -> Outcome {
-    let (deadline, policy) = (ctx.deadline(), RetryPolicy::Repeatable);
-    let call = ctx.call(
+    let call = ctx.read(
         "Maintenance/Status",
         StatusRequest::WITH_WARNINGS,
-        deadline,
-        policy,
+        ctx.deadline(),
     );
     let StatusResponse { v2_prefix, .. } = call.await?;
     let remedy = match v2_prefix.as_str() {
@@ -192,7 +185,7 @@ async fn use_token(ctx: &mut Connected, token: Option<String>) -> Outcome {
     if let Some(token) = token {
         ctx.settings.credentials = Some(Credentials::Token(token));
         let client = Client::new(ctx.settings.clone()).await;
-        ctx.client = client.map_err(to_call_failure)?;
+        ctx.client = client?;
     }
     Ok(())
 }
@@ -202,7 +195,7 @@ async fn commit(ctx: &Connected, txn: &TxnRequest) -> Outcome<bool> {
     let call = ctx
         .client
         .call("KV/Txn", txn, ctx.deadline(), RetryPolicy::NonRepeatable);
-    let response: TxnResponse = call.await.map_err(to_call_failure)?;
+    let response: TxnResponse = call.await?;
     Ok(response.succeeded)
 }
 
@@ -224,9 +217,7 @@ async fn export(invocation: Invocation) -> Outcome {
                 revision,
                 ..RangeRequest::default()
             };
-            let page: RangeResponse = ctx
-                .call("KV/Range", request, ctx.deadline(), RetryPolicy::Repeatable)
-                .await?;
+            let page: RangeResponse = ctx.read("KV/Range", request, ctx.deadline()).await?;
             // All later pages are read at the revision of the first one.
             if revision == 0 {
                 revision = page.header.map_or(0, |header| header.revision);

@@ -3,7 +3,6 @@
 mod archived;
 mod watched;
 
-use quorate_client::RetryPolicy;
 use quorate_insight::acts::Change;
 use quorate_insight::query;
 use quorate_insight::selection::Selection;
@@ -75,7 +74,7 @@ pub(crate) async fn header(ctx: &Connected, selection: &Selection) -> Outcome<Re
         keys_only: true,
         ..RangeRequest::default()
     };
-    let call = ctx.call("KV/Range", request, ctx.deadline(), RetryPolicy::Repeatable);
+    let call = ctx.read("KV/Range", request, ctx.deadline());
     let response: RangeResponse = call.await?;
     Ok(response.header.unwrap_or_default())
 }

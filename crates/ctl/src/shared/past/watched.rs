@@ -10,7 +10,7 @@ use quorate_proto::etcdserverpb::{
 use tokio::time::timeout;
 
 use super::{Past, Reading, Visitor};
-use crate::cli::invocation::to_failure;
+
 use crate::failure::{Failure, Outcome};
 use crate::terminal::{escape_line, show_progress};
 
@@ -42,7 +42,7 @@ pub(super) async fn read(
     }));
     let client = &past.ctx.client;
     let opened = client.stream::<_, WatchResponse>("Watch/Watch", receiver, true);
-    let mut stream = opened.await.map_err(to_failure)?;
+    let mut stream = opened.await?;
     while *next <= last {
         let Ok(received) = timeout(PROGRESS_INTERVAL, stream.message()).await else {
             send(RequestUnion::ProgressRequest(WatchProgressRequest {}));

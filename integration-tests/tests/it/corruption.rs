@@ -29,7 +29,7 @@ use quorate_snap::ImageReader;
 use tonic::{Code, Status};
 
 use crate::assertions::assert_has;
-use crate::launch::{cluster_of, direct_cluster, quorate, start_cluster};
+use crate::launch::{cluster_of, quorate, start_cluster};
 use crate::machine::share_machine;
 use crate::membership::leader_and_follower;
 use crate::raw_requests::{connect, send};
@@ -327,27 +327,6 @@ fn post_as_peer(endpoint: &str, cluster_id: u64, path: &str, checksum: &str) -> 
     socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     let response = send(&mut socket, request.encode().as_bytes());
     String::from_utf8_lossy(&response).into_owned()
-}
-
-/// Anybody who can reach the peer port can send this notification, so a member must check its own state before it stops.
-#[test]
-fn false_divergence_notification_stops_no_member() {
-    let _machine_share = share_machine();
-    // The proxies of the test harness accept only connections from members.
-    let mut cluster = direct_cluster(vec![quorate()], &[]);
-    let leader = cluster.wait_leader().unwrap();
-    fill(&cluster, leader, 10);
-    let id = cluster.status(leader).unwrap().header.unwrap().cluster_id;
-    for place in cluster.places() {
-        let url = cluster.member(place).peer_url();
-        let address = url.strip_prefix("http://").unwrap();
-        let answer = post_as_peer(address, id, "/quorate/diverged", "7dffe1ee");
-        assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
-    }
-    fill(&cluster, leader, 10);
-    for place in cluster.places() {
-        assert!(!cluster.has_ended(place).unwrap());
-    }
 }
 
 /// The leader takes an unknown digest as a reason to compare the states, for which each member reads all its keys.

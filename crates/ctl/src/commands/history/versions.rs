@@ -93,7 +93,11 @@ impl Versions {
         let Self { key, history } = &self;
         let mut versions = describe(key, history, extras(ctx), &Limits::NONE);
         versions.retain(|shown| !has_span || span.may_contain(shown.unix_ms));
-        let mut undo = undo_last_change(&registry(&ctx.flags), key, &history.versions);
+        let last = history.versions.first();
+        let shows_last =
+            versions.first().map(|shown| shown.revision) == last.map(|last| last.revision);
+        let mut undo =
+            undo_last_change(&registry(&ctx.flags), key, &history.versions).filter(|_| shows_last);
         if let Some(command) = undo.as_mut().filter(|_| !history.is_stale) {
             *command += &Destination::find(ctx).await.flags;
             notes.push(format!("To undo the last of these changes: {command}"));

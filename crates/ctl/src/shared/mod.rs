@@ -13,6 +13,7 @@ pub(crate) mod neighbours;
 pub(crate) mod offline;
 pub(crate) mod past;
 pub(crate) mod process_tree;
+pub(crate) mod prompt;
 pub(crate) mod refusal;
 pub(crate) mod renewal;
 pub(crate) mod retry;

@@ -15,7 +15,7 @@ use quorate_proto::mvccpb::KeyValue;
 
 use crate::change_file::{Change, ChangeFile};
 use crate::difference::{Later, is_back, is_displaced, is_gone, is_opaque};
-use crate::pass::Pass;
+use crate::pass::{PassProgress, Passes};
 use crate::{Difference, FileError, TemporaryFile};
 
 /// Most deletions of a key that are undone after a deletion was stopped. A controller that deletes it more often has a reason.
@@ -43,8 +43,7 @@ pub struct DeletedKeys {
     file: ChangeFile,
     /// Set once the keys have been written, if only the rest of a stopped deletion is undone.
     stopped: Option<Stopped>,
-    /// The deletion of the selected namespace.
-    pass: Pass,
+    passes: Passes,
 }
 
 /// The past of a key that was deleted.
@@ -80,7 +79,7 @@ impl DeletedKeys {
             keys: BTreeMap::new(),
             file: ChangeFile::new(file),
             stopped: None,
-            pass: Pass::default(),
+            passes: Passes::default(),
         }
     }
 
@@ -94,11 +93,8 @@ impl DeletedKeys {
             return Ok(());
         }
         let is_selected = selection.contains(&change.kv.key);
-        if let (Selection::Container(_, Container::Namespace(_)), Some(object)) =
-            (selection, object)
-            && is_selected
-        {
-            self.pass.add(object, &change);
+        if let Some(object) = object.filter(|_| is_selected) {
+            self.passes.add(object, &change);
         }
         let is_known = self.keys.contains_key(&change.kv.key);
         if !change.is_part_of_deletion() {
@@ -151,11 +147,10 @@ impl DeletedKeys {
         Ok(())
     }
 
-    /// Returns the revision of the last deletion, if Kubernetes is in the middle of emptying the selected namespace. A plan should wait
-    /// until this returns `None`, or until the revision stays the same.
+    /// Returns how far Kubernetes is with emptying the selected namespaces. Nothing should be written while a pass is running.
     #[must_use]
-    pub fn running_pass(&self) -> Option<i64> {
-        self.pass.progress()
+    pub fn passes(&self) -> PassProgress {
+        self.passes.progress()
     }
 
     /// Limits all further comparisons to the rest of the deletions of these containers, which were still running at `revision`.
@@ -228,10 +223,13 @@ impl DeletedKeys {
             _ => Later::Untouched,
         };
         let is_young = self.stopped.is_none() && old.create_revision > self.mistake.target;
+        let is_lost = |pod| self.passes.is_of_stopped_namespace(pod, &key);
+        let is_missed = self.stopped.is_none() && self.registry.parse(&key).is_some_and(is_lost);
         let difference = Difference::new(key, Some(old), now, later);
         Ok(difference.map(|difference| Difference {
             is_rewound,
             is_young,
+            is_missed,
             ..difference
         }))
     }

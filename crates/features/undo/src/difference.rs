@@ -19,6 +19,8 @@ pub struct Difference {
     pub(crate) is_young: bool,
     /// True if the mistake has begun the deletion of an object, and that is still running.
     pub(crate) is_ending: bool,
+    /// True for a pod of a namespace whose deletion an earlier undo has stopped.
+    pub(crate) is_missed: bool,
 }
 
 /// The history of a key since the mistake.
@@ -113,6 +115,7 @@ impl Difference {
             is_rewound: false,
             is_young: false,
             is_ending,
+            is_missed: false,
         })
     }
 

@@ -28,5 +28,6 @@ pub use change_file::{FileError, TemporaryFile};
 pub use decision::{Decision, Reason, Warning};
 pub use deleted_keys::{DeletedKeys, Mistake};
 pub use difference::Difference;
+pub use pass::PassProgress;
 pub use plan::{Options, Plan, Planner};
 pub use store::{Sent, Store};

@@ -108,7 +108,7 @@ impl<'a, S: Store> Planner<'a, S> {
             return Ok(());
         }
         // The key of a namespace comes before those of its pods.
-        let origin = keys::origin_of(registry, difference.either(), &self.plan.stopped);
+        let origin = keys::origin_of(registry, &difference, &self.plan.stopped);
         let mut decision = keys::decide(self.options, &difference, origin);
         let lease = difference.old.as_ref().map_or(0, |old| old.lease);
         if matches!(decision, Decision::Create | Decision::Change) && !self.has_lease(lease).await?

@@ -199,7 +199,7 @@ fn shadow_sends_the_operator_to_its_source() {
 #[test]
 fn undo_of_a_stuck_namespace_keeps_later_writes_and_can_be_repeated() {
     let _turn = share_machine();
-    let site = Site::start(1);
+    let mut site = Site::start(1);
     site.sh(
         r#"object() { quoratectl put /registry/$1 "{\"metadata\":{\"uid\":\"$1\"${2-}}}"; }
         for path in namespaces/shop secrets/shop/s secrets/shop/unwanted configmaps/shop/c; do object $path; done
@@ -209,9 +209,40 @@ fn undo_of_a_stuck_namespace_keeps_later_writes_and_can_be_repeated() {
         object namespaces/shop
         quoratectl del /registry/secrets/shop/unwanted"#,
     );
-    let output = site.sh("quoratectl undo --namespace shop --yes");
-    assert_has(&output, &["was stopped", "1 to create, 0 to change"]);
+    // The later deletion may be the rest of a pass, or the work of a user.
+    let choices = site.sh("! quoratectl undo --namespace shop --yes 2>&1");
+    assert_has(&choices, &["fits several deletions", "was stopped"]);
+    let (up_to_stop, _) = choices.split_once("Somebody").unwrap();
+    let output = paste_last_command(&mut site, up_to_stop);
+    assert_has(&output, &["1 to create, 0 to change"]);
     assert_has(&site.sh(ALL_KEYS), &["secrets/shop/s", "later"]);
+    let output = paste_last_command(&mut site, &choices);
+    assert_has(&output, &["create /registry/secrets/shop/unwanted"]);
+}
+
+#[test]
+fn pass_during_the_prompt_gives_a_new_plan() {
+    let _turn = share_machine();
+    let site = Site::start(1);
+    let output = site.sh(
+        r#"object() { quoratectl put /registry/$1 "{\"metadata\":{\"uid\":\"$1\"${2-}}}"; }
+        for path in namespaces/shop secrets/shop/s; do object $path; done
+        object namespaces/shop ',"deletionTimestamp":"t"'
+        await_prompt() { until [ "$(grep -c y/N prompts)" = $1 ]; do sleep 0.05; done; }
+        answer() {
+            await_prompt 1
+            quoratectl del /registry/secrets/shop/s > /dev/null
+            object namespaces/shop ',"deletionTimestamp":"t","passes":1' > /dev/null
+            echo y
+            await_prompt 2
+            echo y
+        }
+        touch prompts
+        answer | quoratectl undo --namespace shop 2> prompts"#,
+    );
+    let (_, second) = output.split_once("This is the new plan").unwrap();
+    assert_has(second, &["1 to create, 1 to change", "rolled back: 2"]);
+    assert!(!output.contains("left"), "{output}");
 }
 
 #[test]
@@ -232,12 +263,15 @@ fn undo_of_a_running_deletion_brings_back_what_is_deleted_after_the_stop() {
             quoratectl del /registry/secrets/shop/late
         }
         finish_pass &
-        quoratectl undo --namespace shop --yes
+        quoratectl undo --namespace shop --yes 2>&1 || echo failed
         wait"#,
     );
     assert_has(
         &output,
         &[
+            "has not finished its pass",
+            "rerun the command with --only-deleted",
+            "failed",
             "has not ended",
             "create /registry/secrets/shop/late",
             "rolled back: 4",

@@ -25,9 +25,9 @@ use crate::cli::flags::{Flag, Flags};
 use crate::cli::global_flags::{ENDPOINTS, WRITE_OUT};
 use crate::cli::invocation::Invocation;
 use crate::failure::{Failure, Outcome};
-use crate::input;
 use crate::shared::flags::{ARCHIVE_FLAGS, SKIP_DIGEST_CHECK, TIMELINE, TO_REVISION, TO_TIME, YES};
 use crate::shared::insight::Remote;
+use crate::shared::prompt::Prompt;
 use crate::terminal::{escape_line, print, print_error, show_progress};
 
 const BUMP_REVISION: Flag<i64> = Flag::new("bump-revision", "raise the revision this far above the archive's last one and mark it compacted; 0 keeps the revision and history").default("1000000000");
@@ -175,21 +175,6 @@ fn status(opened: &Opened, is_json: bool) -> Outcome {
     }
     let problems = timelines.iter().map(|timeline| timeline.problems.len());
     opened.conclude(problems.sum())
-}
-
-/// Asks a question on standard error, unless `--yes` is given. Fails unless the answer is yes.
-pub(crate) async fn confirm(flags: &Flags, question: &str) -> Outcome {
-    if flags.get(&YES) {
-        return Ok(());
-    }
-    print_error(&format!("{question} [y/N]"));
-    let Some(Ok(line)) = input::lines(io::stdin()).recv().await else {
-        return Err(Failure::error("nothing was changed; use --yes to confirm"));
-    };
-    match line.text.trim_ascii().to_ascii_lowercase().as_slice() {
-        b"y" | b"yes" => Ok(()),
-        _ => Err(Failure::error("nothing was changed")),
-    }
 }
 
 /// Runs `backup restore`. The snapshot is written to a temporary directory next to `file`, and renamed when complete.
@@ -360,7 +345,9 @@ async fn delete(location: Location, flags: &Flags) -> Outcome {
         Ok(text)
     };
     print(location.clone().read(describe).await?.as_bytes());
-    confirm(flags, "Permanently delete this timeline?").await?;
+    Prompt::default()
+        .confirm(flags, "Permanently delete this timeline?")
+        .await?;
     let delete_objects = |opened: &Opened| {
         let mut count = 0;
         for catalog in selected(opened)? {

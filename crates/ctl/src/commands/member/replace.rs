@@ -15,10 +15,10 @@ use crate::cli::command::Command;
 use crate::cli::flags::Flag;
 use crate::cli::global_flags::COMMAND_TIMEOUT;
 use crate::cli::invocation::{Connected, Invocation};
-use crate::commands::backup::confirm;
 use crate::failure::{Failure, Outcome};
 use crate::metrics::fetch_metrics;
 use crate::shared::endpoints::client_for_endpoint;
+use crate::shared::prompt::Prompt;
 use crate::terminal::{print, print_error};
 
 const DRY_RUN: Flag<bool> = Flag::new("dry-run", "print the steps without running them");
@@ -94,7 +94,9 @@ async fn replace(invocation: Invocation) -> Outcome {
         return Ok(());
     }
     if !warnings.is_empty() {
-        confirm(&ctx.flags, &format!("{} Continue?", warnings.join(" "))).await?;
+        Prompt::default()
+            .confirm(&ctx.flags, &format!("{} Continue?", warnings.join(" ")))
+            .await?;
     }
     let mut new_id = new.map_or(0, |new| new.id);
     // The new member takes over the name of an old one that no longer runs.

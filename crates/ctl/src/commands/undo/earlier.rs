@@ -9,7 +9,9 @@ use quorate_insight::selection::Selection;
 use quorate_insight::text::quote_word;
 use quorate_kubernetes::Container;
 use quorate_proto::mvccpb::KeyValue;
-use quorate_undo::{DeletedKeys, Difference, FileError, Mistake, Options, Plan, Planner};
+use quorate_undo::{
+    DeletedKeys, Difference, FileError, Mistake, Options, PassProgress, Plan, Planner,
+};
 
 use super::arguments::{Wanted, except_revisions};
 use super::cluster::Cluster;
@@ -178,18 +180,29 @@ impl<'a> Earlier<'a> {
         self.deleted.is_some() && self.until_revision.is_none()
     }
 
-    /// Reads the deletions up to the present, and returns their [`DeletedKeys::running_pass`].
-    pub(super) async fn running_pass(
+    /// Reads the deletions up to the present, and returns their [`DeletedKeys::passes`].
+    pub(super) async fn read_passes(
         &mut self,
         ctx: &Connected,
         selection: &Selection,
-    ) -> Outcome<Option<i64>> {
-        if !self.can_follow_up() {
-            return Ok(None);
+    ) -> Outcome<PassProgress> {
+        if self.can_follow_up() {
+            // There are no warnings without a last revision.
+            self.read_deletions(ctx, selection).await?;
         }
-        // There are no warnings without a last revision.
-        self.read_deletions(ctx, selection).await?;
-        Ok(self.deleted.as_ref().and_then(DeletedKeys::running_pass))
+        Ok(self.passes())
+    }
+
+    /// Returns the [`DeletedKeys::passes`] as of the last read, if the deletions up to the present are undone.
+    pub(super) fn passes(&self) -> PassProgress {
+        let deleted = self.deleted.as_ref().filter(|_| self.can_follow_up());
+        deleted.map(DeletedKeys::passes).unwrap_or_default()
+    }
+
+    /// Begins again, after a plan that was not written.
+    pub(super) fn discard_plan(mut self, selection: &Selection) -> Self {
+        self.ending_pods.clear();
+        self.select(selection)
     }
 
     /// Limits all further plans to the rest of the deletions of these namespaces and definitions.

@@ -139,6 +139,11 @@ impl LastDeletion {
         if choices.len() == 1 {
             return Ok(last.clone());
         }
+        if last.is_stopped {
+            let text = "If an undo was interrupted, the later deletions may be the rest of the stopped one";
+            let command = undo_command(Kind::Deletion, &selection, last.begun, None);
+            choices.push((text.to_owned(), Some(command)));
+        }
         let flags = Destination::find(ctx).await.flags;
         let mut text = "the name fits several deletions, so nothing was changed. Run the command of the one that you mean.".to_owned();
         for (description, command) in choices {
@@ -156,8 +161,7 @@ impl LastDeletion {
         selection: &Selection,
         location: Option<&Location>,
     ) -> Outcome<Vec<Act>> {
-        // The deletions after a stop are the rest of this one.
-        let Some(ended) = self.ended.filter(|_| !self.is_stopped) else {
+        let Some(ended) = self.ended else {
             return Ok(Vec::new());
         };
         let within = Within {
@@ -175,10 +179,7 @@ impl LastDeletion {
     pub(super) fn describe(&self, container: &Container) -> String {
         let time = moment::about(self.unix_ms);
         let end = match self.ended {
-            Some(revision) if self.is_stopped => format!(
-                "was stopped in revision {revision}. To undo later deletions too, add --only-deleted --to-revision {}",
-                self.begun - 1
-            ),
+            Some(revision) if self.is_stopped => format!("was stopped in revision {revision}"),
             Some(revision) => format!("ended in revision {revision}"),
             None => "has not ended".to_owned(),
         };

@@ -28,7 +28,6 @@ use crate::cli::block_on;
 use crate::cli::command::{Command, Heading};
 use crate::cli::flags::Flag;
 use crate::cli::invocation::{Connected, Invocation};
-use crate::commands::backup::confirm;
 use crate::failure::{Failure, Outcome};
 use crate::shared::destination::Destination;
 use crate::shared::flags::{
@@ -38,6 +37,7 @@ use crate::shared::flags::{
 };
 use crate::shared::interrupt::Interrupt;
 use crate::shared::past::header;
+use crate::shared::prompt::Prompt;
 use crate::terminal::{print_error, show_progress};
 
 const DRY_RUN: Flag<bool> = Flag::new("dry-run", "list all changes without writing them");
@@ -92,6 +92,8 @@ pub(crate) const ALIAS: Command = Command {
 /// Time between two looks at a running deletion, and the number of looks without a new deletion after which it has ended.
 const FOLLOW_UP_INTERVAL: Duration = Duration::from_secs(1);
 const QUIET_FOLLOW_UPS: usize = 5;
+/// Most plans that are shown, if Kubernetes deletes more each time.
+const PREVIEWS_MAX: usize = 3;
 
 /// The advice for writes that have begun and not ended.
 struct Unfinished {
@@ -158,28 +160,37 @@ async fn run(
     let place = earlier.old.origin().description();
     let heading = format!("Rollback to revision {revision}, from {place}:");
     report.text.line(&heading);
-    wait_for_pass(ctx, &selection, &mut earlier).await?;
-    let mut plan = earlier.plan(ctx, &selection, report).await?;
-    report.revision = Some(revision);
-    report.source = Some(earlier.old.origin().name());
-    report.show_counts();
-    if report.needs_manifests {
-        let command = manifests::command(&selection) + &earlier.arguments(&ctx.flags);
-        let flags = Destination::find(ctx).await.flags;
+    let mut prompt = Prompt::default();
+    let mut previews = 0;
+    let mut plan = loop {
+        wait_for_passes(ctx, &selection, &mut earlier).await?;
+        let awaited = earlier.passes();
+        let plan = preview(ctx, &selection, &mut earlier, report).await?;
+        previews += 1;
+        if !earlier.has_keys {
+            return report_no_match(&selection, revision);
+        }
+        if is_dry_run {
+            return Ok(());
+        }
+        if report.planned() == 0 {
+            return report.check_complete();
+        }
+        prompt.confirm(&ctx.flags, "Write these changes?").await?;
+        if plan.stopped.is_empty() {
+            break plan;
+        }
+        let passes = earlier.read_passes(ctx, &selection).await?;
+        if passes.last_deletion <= awaited.last_deletion || previews == PREVIEWS_MAX {
+            break plan;
+        }
+        *report = Report::new(&ctx.flags);
         report
             .text
-            .line(&format!("To get the manifests: {command}{flags}"));
-    }
-    if !earlier.has_keys {
-        return report_no_match(&selection, revision);
-    }
-    if is_dry_run {
-        return Ok(());
-    }
-    if report.planned() == 0 {
-        return report.check_complete();
-    }
-    confirm(&ctx.flags, "Write these changes?").await?;
+            .line("Kubernetes has deleted more in the meantime. This is the new plan:");
+        earlier = earlier.discard_plan(&selection);
+    };
+    let is_in_pass = !plan.stopped.is_empty() && earlier.passes().is_running;
     let reversal = Reversal::begin(ctx, &selection, &plan, report).await?;
     let stopped = plan.stopped.clone();
     let must_follow_up = !stopped.is_empty() && earlier.can_follow_up();
@@ -191,7 +202,7 @@ async fn run(
         String::new()
     };
     *unfinished = Some(Unfinished {
-        rerun_flags,
+        rerun_flags: rerun_flags.clone(),
         reversal: reversal.command.clone(),
     });
     apply(&Cluster(ctx), &mut plan, report).await?;
@@ -213,25 +224,54 @@ async fn run(
         .text
         .line(&format!("Keys rolled back: {}", report.written));
     reversal.show(ctx, &selection, report).await?;
-    report.check_complete()
+    report.check_complete()?;
+    if is_in_pass {
+        return Err(Failure::error(format!(
+            "all keys are back, but Kubernetes has not finished its pass over a namespace, and may still delete some. Once its controller manager runs normally, rerun the command{rerun_flags}"
+        )));
+    }
+    Ok(())
 }
 
-/// Waits while Kubernetes is in the middle of emptying the selected namespace.
-async fn wait_for_pass(
+/// Shows the plan, and returns it.
+async fn preview<'a>(
+    ctx: &'a Connected,
+    selection: &Selection,
+    earlier: &mut Earlier<'a>,
+    report: &mut Report,
+) -> Outcome<Plan> {
+    let plan = earlier.plan(ctx, selection, report).await?;
+    report.revision = Some(earlier.old.revision());
+    report.source = Some(earlier.old.origin().name());
+    report.show_counts();
+    if report.needs_manifests {
+        let command = manifests::command(selection) + &earlier.arguments(&ctx.flags);
+        let flags = Destination::find(ctx).await.flags;
+        report
+            .text
+            .line(&format!("To get the manifests: {command}{flags}"));
+    }
+    Ok(plan)
+}
+
+/// Waits while Kubernetes is in the middle of emptying a selected namespace, as long as that makes progress.
+async fn wait_for_passes(
     ctx: &Connected,
     selection: &Selection,
     earlier: &mut Earlier<'_>,
 ) -> Outcome {
     let mut seen = None;
     let mut quiet_looks = 0;
-    while quiet_looks < QUIET_FOLLOW_UPS
-        && let Some(revision) = earlier.running_pass(ctx, selection).await?
-    {
-        quiet_looks = match seen.replace(revision) == Some(revision) {
+    while quiet_looks < QUIET_FOLLOW_UPS {
+        let passes = earlier.read_passes(ctx, selection).await?;
+        if !passes.is_running {
+            break;
+        }
+        quiet_looks = match seen.replace(passes) == Some(passes) {
             true => quiet_looks + 1,
             false => 0,
         };
-        show_progress("waiting until Kubernetes has finished its pass over the namespace");
+        show_progress("waiting until Kubernetes has finished its pass over a namespace");
         tokio::time::sleep(FOLLOW_UP_INTERVAL).await;
     }
     Ok(())

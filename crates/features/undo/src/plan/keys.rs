@@ -15,14 +15,18 @@ use crate::difference::{Later, is_displaced, is_opaque};
 use crate::{Decision, Difference, Options, Reason};
 
 /// Returns the origin of an object. `stopped` has the namespaces whose running deletion the undo stops.
-pub(super) fn origin_of(registry: &Registry, kv: &KeyValue, stopped: &[Container]) -> Origin {
+pub(super) fn origin_of(
+    registry: &Registry,
+    difference: &Difference,
+    stopped: &[Container],
+) -> Origin {
+    let kv = difference.either();
     let pod = registry.parse(&kv.key).filter(|key| key.resource == "pods");
     let namespace = pod.and_then(|pod| pod.namespace());
+    let is_stopped = namespace.is_some_and(|own| stopped.contains(&own));
     match registry.origin(&kv.key, &kv.value) {
         // The controller has tried to replace the pod while that was forbidden, and now waits to see one.
-        Origin::Derived if namespace.is_some_and(|own| stopped.contains(&own)) => {
-            Origin::Substitutable
-        }
+        Origin::Derived if is_stopped || difference.is_missed => Origin::Substitutable,
         origin => origin,
     }
 }

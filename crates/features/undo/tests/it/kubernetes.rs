@@ -385,8 +385,8 @@ fn pass_over_a_namespace_is_awaited_unless_a_pod_is_terminating() {
         cluster
             .undo
             .deleted_keys(&cluster.memory)
-            .running_pass()
-            .is_some()
+            .passes()
+            .is_running
     };
 
     cluster.delete("secrets/n/a");
@@ -403,6 +403,43 @@ fn pass_over_a_namespace_is_awaited_unless_a_pod_is_terminating() {
     assert!(is_awaited());
     cluster.put("namespaces/n", MARK, r#","status":"content remains""#);
     assert!(!is_awaited());
+}
+
+#[test]
+fn pass_is_awaited_in_any_selected_namespace() {
+    let mut cluster = Cluster::default();
+    for path in ["namespaces/n", "secrets/n/a", "pods/other/p"] {
+        cluster.put(path, "", "");
+    }
+    cluster.begin_mistake();
+    cluster.put("pods/other/p", MARK, "");
+    cluster.put("namespaces/n", MARK, "");
+    cluster.delete("secrets/n/a");
+    assert!(
+        cluster
+            .undo
+            .deleted_keys(&cluster.memory)
+            .passes()
+            .is_running
+    );
+}
+
+#[test]
+fn rerun_creates_the_pods_of_a_namespace_whose_deletion_was_stopped() {
+    let mut cluster = Cluster::default();
+    let owned = controlled_by("replicasets/n/r");
+    cluster.put("namespaces/n", "", "");
+    cluster.put("pods/n/lost", &owned, "");
+    cluster.put("pods/n/later", &owned, "");
+    cluster.begin_mistake();
+    cluster.undo.only_deleted = true;
+    cluster.put("namespaces/n", MARK, "");
+    cluster.put("pods/n/lost", &format!("{owned}{MARK}"), "");
+    cluster.put("namespaces/n", "", "");
+    cluster.delete("pods/n/lost");
+    cluster.delete("pods/n/later");
+    cluster.undo();
+    assert_eq!(cluster.written(), ["pods/n/lost"]);
 }
 
 #[test]
